@@ -280,14 +280,6 @@ impl MirrorBuilder<'_> {
             on_divergence: mirror.policy.on_divergence,
         };
         let write_fence = WriteFence::new(context.clone(), upstream.clone());
-        let switcher = Switcher {
-            lister: lister.clone(),
-            configs: configs.clone(),
-            groups: mirror.groups.sync.then_some(switch_rounds),
-            group_filter: mirror.groups.filter.clone(),
-            fence: write_fence.clone(),
-        };
-
         let inspector = Inspector::new(
             config,
             mirror,
@@ -300,6 +292,16 @@ impl MirrorBuilder<'_> {
             context.states.pairing(&mirror.name),
         )
         .in_process(&context.states);
+        let inspector = Arc::new(inspector);
+        let switcher = Switcher {
+            lister: lister.clone(),
+            configs: configs.clone(),
+            groups: mirror.groups.sync.then_some(switch_rounds),
+            group_filter: mirror.groups.filter.clone(),
+            fence: write_fence.clone(),
+            inspector: Arc::clone(&inspector),
+        };
+
         let previews = Previews {
             context: context.clone(),
             settings: Arc::new(Settings::of(mirror, context.request_timeout)),
@@ -335,7 +337,7 @@ impl MirrorBuilder<'_> {
             write_fence,
             previews,
             switcher,
-            inspector: Arc::new(inspector),
+            inspector,
         }
     }
 
@@ -381,6 +383,7 @@ impl MirrorBuilder<'_> {
             view.configs.clone().run(),
             bulk_fill::run(context.clone()),
             view.switcher.clone().run(),
+            view.switcher.clone().watch_final_configs(),
             epochs::run(context.clone()),
             finishing::run(context.clone()),
             // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.

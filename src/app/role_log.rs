@@ -86,7 +86,7 @@ fn log_new_role(view: &View, mirror: &MirrorView, logged: &mut BTreeMap<Arc<str>
     }
 
     if logged.insert(Arc::clone(name), role) != Some(role) {
-        let clusters = &mirror.inspector.cluster_names;
+        let clusters = mirror.inspector.cluster_names();
         info!(
             site = clusters.destination,
             mirror = &**name,

@@ -100,6 +100,15 @@ impl Sources for View {
         Some(async move { inspector.finish_report(&scope).await }.boxed())
     }
 
+    fn unread_for_finish(
+        &self,
+        mirror: &str,
+        topics: BTreeSet<Arc<str>>,
+    ) -> Option<BoxFuture<'static, Vec<Arc<str>>>> {
+        let inspector = self.mirror(mirror)?.inspector;
+        Some(async move { inspector.unread_for_finish(topics).await }.boxed())
+    }
+
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report> {
         let view = self.clone();
         let request = Depth::Lag.request(Some(mirror), SILENT);

@@ -53,6 +53,10 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
                 .await
                 .ok();
 
+            timeout(LONGEST_TIMEOUT, end_acceptance_of_unread_ends(mirror))
+                .await
+                .ok();
+
             let request = Depth::Lag.request(Some(name), LONGEST_TIMEOUT);
             let of_mirror = Box::pin(view.inspect(mirror, &request, Occasion::RegularLook)).await;
             if let Some(comparison) = of_mirror.first().and_then(|own| own.comparison.as_ref()) {
@@ -169,6 +173,29 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
         }
     }
     current
+}
+
+/// An operator accepts one outage of the old cluster, and not a later one.
+async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
+    let MirrorContext { mirror, states, .. } = &view.lister.context;
+    let mut readable = states
+        .model()
+        .noted_topics(NoteKind::UnreadEndsAccepted, mirror);
+    if readable.is_empty() || !view.source_contact.view().reachable {
+        return None;
+    }
+
+    for topic in view.inspector.unread_for_finish(readable.clone()).await {
+        readable.remove(&topic);
+    }
+    states
+        .remove_notes(
+            mirror,
+            Vec::from_iter(readable),
+            NoteKind::UnreadEndsAccepted,
+        )
+        .await
+        .ok()
 }
 
 /// Removes the notes that are of no more use: the first ends of a source that its copy has reached,

@@ -8,7 +8,11 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
+use truemirror_domain::comparison::{Difference, JobReads};
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::state_topic::differences::DifferenceKind;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::desired::TopicGate;
 use truemirror_kafka::membership::Identity;
 use truemirror_readiness::{Depth, Measured, Report, Verdict};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -171,12 +175,12 @@ impl View {
             Depth::Findings => timeout(limit / 4, mirror.owners.observe())
                 .await
                 .unwrap_or_default(),
-            Depth::Lag => mirror.owners.observe().await,
+            Depth::Lag | Depth::Switch | Depth::Finish => mirror.owners.observe().await,
         };
         let runs_jobs = self.states.coordinates(&mirror.configured.name);
         let measured = Measured {
             observations,
-            jobs: runs_jobs.then(|| mirror.jobs.recent_reads(mirror.inspector.grace_period())),
+            jobs: runs_jobs.then(|| job_reads(mirror)),
             is_regular_look: occasion == Occasion::RegularLook,
         };
         mirror.inspector.inspect(depth, limit, &measured).await
@@ -213,6 +217,36 @@ impl View {
             .await
             .filter(reaches_clusters)
     }
+}
+
+/// The recent reads of the sync jobs, with the errors of the topics that they keep retrying.
+fn job_reads(mirror: &MirrorView) -> JobReads {
+    let mut reads = mirror.jobs.recent_reads(mirror.inspector.grace_period());
+
+    // A stopped topic does not need its source any more.
+    let context = &mirror.lister.context;
+    let is_stopped = |topic| {
+        context
+            .states
+            .model()
+            .topic(&context.mirror, topic)
+            .is_some_and(|record| record.desired == DesiredState::Stopped)
+    };
+
+    let prepared = Arc::clone(&mirror.topics.borrow());
+    for (topic, entry) in &prepared.topics {
+        if let TopicGate::Failed {
+            reason,
+            permanent: false,
+        } = &entry.gate
+            && !is_stopped(topic)
+        {
+            let failure =
+                Difference::named(DifferenceKind::TopicFailed, None, topic, reason.clone());
+            reads.differences.push(failure.with_known_cause());
+        }
+    }
+    reads
 }
 
 fn timeout_of(request: &DescribeReadinessRequest) -> Duration {

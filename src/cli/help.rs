@@ -16,7 +16,7 @@ Exit codes:
   2   invalid usage
   3   failover: it would lose more than --max-loss or --max-lag allow
   4   status: ready to switch, but action is needed; replay: done, but keys were written concurrently
-  5   failover: writable, but records were left on a reachable cluster
+  5   failover: writable, but could not catch up with a reachable cluster
   78  invalid configuration: the output lists every error with its line and column";
 
 pub const INIT_HELP: &str = "\
@@ -88,7 +88,7 @@ Examples:
   truemirror failover --to west --yes --abandon-source     # stops waiting for the other cluster
 
 Exit codes: 0 done, 1 rejected or not writable in time, 2 no terminal and no --yes, 3 above a limit,
-5 writable, but records were left on a reachable cluster";
+5 writable, but could not catch up with a reachable cluster";
 
 pub const STOP_HELP: &str = "\
 Examples:

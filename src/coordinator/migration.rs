@@ -14,7 +14,7 @@ use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::model::ReadModel;
-use super::pairing::Pairing;
+use super::pair_records::PairRecords;
 
 impl ReadModel {
     /// The active topics of a mirror that does not take turns with a pair. A copy with a `prefix` is
@@ -118,18 +118,18 @@ pub struct MigratingPair<'p> {
     staying: BTreeSet<Arc<str>>,
 }
 
-impl Pairing {
+impl<'p> PairRecords<'p> {
     /// The topics that the other site has finished, with the sides of this mirror.
-    pub fn finished_by_pair(&self) -> Finished {
+    pub fn finished_by_pair(self) -> Finished {
         let pair = &self.names.pair;
-        self.states_of(pair)
+        self.there
             .map(|states| states.finished(pair).reversed())
             .unwrap_or_default()
     }
 
-    pub fn migrating_pair(&self) -> Option<MigratingPair<'_>> {
+    pub fn migrating_pair(self) -> Option<MigratingPair<'p>> {
         let mirror = &self.names.pair;
-        let states = self.states_of(mirror)?;
+        let states = self.there?;
         let staying = states.unstopped_topics(mirror);
         (!staying.is_empty()).then_some(MigratingPair {
             states,

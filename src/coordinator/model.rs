@@ -39,12 +39,13 @@ use truemirror_kafka::cluster::Cluster;
 type Pick<V, T> = fn(&V) -> Option<T>;
 
 /// One state partition as it was read.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct FollowedShard {
-    shard: Shard,
+    /// Snapshots share it, so it is copied only if it changes while one of them exists.
+    shard: Arc<Shard>,
     /// The states of an earlier, deleted topic, until a coordinator has taken over the log of the
     /// new topic.
-    remembered: Option<Shard>,
+    remembered: Option<Arc<Shard>>,
     /// Mirrors that were deleted after this process had read the partition.
     deleted: BTreeSet<Arc<str>>,
     /// Next offset to read.
@@ -69,7 +70,7 @@ impl FollowedShard {
                 self.deleted.insert(Arc::clone(mirror));
             }
         }
-        self.shard.apply_record(offset, record);
+        Arc::make_mut(&mut self.shard).apply_record(offset, record);
     }
 
     /// Starts to read the log of a new topic.
@@ -115,6 +116,24 @@ impl ReadModel {
             .shards
             .write()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The content at this moment, which no later record changes.
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> Self {
+        let snapshot = Self::with_prefix(&self.prefix);
+        snapshot.write().clone_from(&self.read());
+        snapshot
+    }
+
+    /// A state topic with one partition that has these records.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn from_records(records: Vec<ShardRecord>) -> Self {
+        let model = Self::default();
+        model.begin(1);
+        model.apply_records(0, (0..).zip(records).collect(), 0, true);
+        model
     }
 
     pub(crate) fn with_prefix(prefix: &TopicPrefix) -> Self {

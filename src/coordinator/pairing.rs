@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
-use truemirror_config::{Config, Mirror, TopicFilter};
+use truemirror_config::{Config, Mirror};
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::planner::{Plan, WaitCause, plan};
@@ -33,6 +33,7 @@ use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::listings::{Listing, Listings, read_held_configs};
 use super::model::ReadModel;
+use super::pair_records::PairRecords;
 use super::selector::TopicSelector;
 use super::upstream::Upstream;
 
@@ -117,7 +118,7 @@ impl Pairing {
         Self {
             names: self.names.reversed(),
             selector: self.selector.clone(),
-            here: self.there(self.link()).cloned().unwrap_or_default(),
+            here: self.records().there.cloned().unwrap_or_default(),
             upstream,
             source: self.destination.clone(),
             destination: self.source.clone(),
@@ -362,104 +363,23 @@ impl Pairing {
         }
     }
 
-    /// The source's state topic, if its records of the pair count.
-    fn there(&self, link: Link) -> Option<&ReadModel> {
-        if matches!(link, Link::Unreadable | Link::OtherCluster) {
-            return None;
-        }
-        self.upstream.model()
+    pub fn records(&self) -> PairRecords<'_> {
+        PairRecords::new(&self.names, self.link(), &self.here, self.upstream.model())
     }
 
     /// Why the mirror does not copy these topics, and the remedy.
     pub fn reason(&self, cause: WaitCause, topics: &[Arc<str>]) -> String {
         self.names
-            .reason(cause, |mirror| self.start_step(mirror, topics))
-    }
-
-    /// Says how to start these topics at one of the two mirrors, or what makes it refuse them.
-    pub fn start_step(&self, mirror: &Arc<str>, topics: &[Arc<str>]) -> String {
-        const THEN: &str = "and then follow truemirror status";
-
-        let (names, link_without_source) = if *mirror == self.names.mirror {
-            (self.names.clone(), Link::Unreadable)
-        } else {
-            (self.names.reversed(), Link::OtherCluster)
-        };
-        let Names {
-            pair: opposite,
-            source,
-            destination,
-            ..
-        } = &names;
-        if self.link() == link_without_source {
-            return format!(
-                "allow truemirror at {destination} to read the state topic on {source}, {THEN}"
-            );
-        }
-
-        let is_in_turn = |name: &Arc<str>| {
-            let record = self
-                .states_of(opposite)
-                .and_then(|states| states.topic(opposite, name));
-            record.is_some_and(|record| record.is_unfinished() || record.claim.is_some())
-        };
-        if topics.iter().any(is_in_turn) {
-            return format!("wait until mirroring to {source} has stopped, {THEN}");
-        }
-
-        let filter = self.recorded_filter(mirror);
-        let is_refused = |name: &&Arc<str>| filter.as_ref().is_some_and(|only| !only.matches(name));
-        let refused: Vec<_> = topics.iter().filter(is_refused).cloned().collect();
-        if !refused.is_empty() {
-            let refused = refused.join(", ");
-            return format!("add {refused} to mirror.topics at {destination}, {THEN}");
-        }
-
-        let topics = topics.join(",");
-        format!("run truemirror start --mirror {mirror} --topics {topics}")
-    }
-
-    /// The state topic with the records of one of the two mirrors, if they count.
-    pub(super) fn states_of(&self, mirror: &Arc<str>) -> Option<&ReadModel> {
-        if *mirror == self.names.mirror {
-            Some(&self.here)
-        } else {
-            self.there(self.link())
-        }
-    }
-
-    /// The topics that one of the two mirrors has last recorded as selected. Older versions record
-    /// none.
-    pub fn recorded_filter(&self, mirror: &Arc<str>) -> Option<TopicFilter> {
-        let states = self.states_of(mirror)?;
-        let Note::Selection(selection) = states.note(&NoteKind::Selection.of_mirror(mirror))?
-        else {
-            return None;
-        };
-
-        let mut filter = TopicFilter::default();
-        for pattern in &selection.include {
-            filter.include.push(pattern).ok()?;
-        }
-        for pattern in &selection.exclude {
-            filter.exclude.push(pattern).ok()?;
-        }
-        Some(filter)
+            .reason(cause, |mirror| self.records().start_step(mirror, topics))
     }
 
     pub fn selects(&self, topic: &str) -> bool {
         self.selector.selects_name(topic)
     }
 
-    /// The recorded topics of the pair.
-    pub fn their_topics(&self) -> BTreeMap<Arc<str>, TopicValue> {
-        let there = self.there(self.link());
-        there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
-    }
-
     /// By topic: the id of the write fence that a switch of the pair has left at the destination.
     pub fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
-        let theirs = self.their_topics().into_iter();
+        let theirs = self.records().their_topics().into_iter();
         theirs
             .filter_map(|(name, record)| Some((name, record.write_fences.at_source?)))
             .collect()
@@ -485,7 +405,7 @@ impl Pairing {
 
     pub fn status(&self) -> PairStatus {
         self.names.status(&self.plan(), |mirror, topics| {
-            self.start_step(mirror, topics)
+            self.records().start_step(mirror, topics)
         })
     }
 
@@ -509,9 +429,8 @@ impl Pairing {
     /// can have seen the topic earlier, and so can the owner of a partition.
     pub fn covered_by_failover(&self, topic: &Arc<str>, mut log_ends: LogOffsets) -> LogOffsets {
         // A way back by hand begins only when an operator starts it, so that is the return.
-        let link = self.link();
-        let their_record = self
-            .there(link)
+        let PairRecords { link, there, .. } = self.records();
+        let their_record = there
             .filter(|_| link == Link::Mutual)
             .and_then(|there| there.topic(&self.names.pair, topic));
         let watch = their_record.and_then(|record| record.source_watch);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use truemirror_domain::failover::forgotten_producers::Successor;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::{ConfigChange, TopicIdentity, compare_topic_ids};
@@ -47,6 +48,16 @@ impl Upstream {
         self.0.get().map(|topic| &topic.model)
     }
 
+    /// See [`ReadModel::snapshot`].
+    #[doc(hidden)]
+    pub fn snapshot(&self) -> Self {
+        let snapshot = Self::default();
+        if let Some(topic) = self.0.get() {
+            snapshot.set(&topic.name, &topic.model.snapshot());
+        }
+        snapshot
+    }
+
     /// Waits until the model has the records that the state topic has now, at most for
     /// `CATCH_UP_TIMEOUT`. A source that dies meanwhile ends the wait too, so the caller must reach
     /// the source again before it records a config.
@@ -84,6 +95,14 @@ impl Upstream {
         let mut ways_back = there.map(|(model, _)| model.mirrors()).unwrap_or_default();
         ways_back.retain(|_, other| Some(&other.source_cluster_id) == cluster_id);
 
+        // `finish` stops a reverse mirror too, but the producers stay where they are.
+        let is_finished_here = there.is_some_and(|(model, _)| {
+            ways_back.keys().any(|name| {
+                model.note(&NoteKind::Finished.of(name, topic))
+                    == Some(Note::Finished(Side::Source))
+            })
+        });
+
         let earlier = Earlier {
             mirror,
             here,
@@ -96,7 +115,10 @@ impl Upstream {
                 model.partition(&MirrorPartition::new(name, topic, index))
             });
             let state = states.find(|value| value.state != PartitionState::Stopped);
-            Successor::of(common.fact, state.as_ref())
+            match Successor::of(common.fact, state.as_ref()) {
+                Successor::HasReturned if is_finished_here => Successor::Stands(common.below),
+                successor => successor,
+            }
         });
         successors.collect()
     }

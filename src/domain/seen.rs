@@ -1,6 +1,8 @@
 //! A fact about a cluster that is known, absent, or unknown with its cause. Must not have a
 //! default: a forecast must count an unknown topic, and a removal must refuse it.
 
+use std::collections::BTreeMap;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen<T> {
     Is(T),
@@ -39,6 +41,15 @@ impl<T> Seen<T> {
         }
     }
 
+    /// `Ok(None)` if the thing is known to be absent.
+    pub fn require(&self) -> Result<Option<&T>, Unread> {
+        match self {
+            Self::Is(value) => Ok(Some(value)),
+            Self::Absent => Ok(None),
+            Self::Unknown(cause) => Err(cause.clone()),
+        }
+    }
+
     pub fn into_value(self) -> Option<T> {
         match self {
             Self::Is(value) => Some(value),
@@ -58,5 +69,58 @@ impl<T> Seen<T> {
 impl<T> From<Result<T, Unread>> for Seen<T> {
     fn from(result: Result<T, Unread>) -> Self {
         result.map_or_else(Self::Unknown, Self::Is)
+    }
+}
+
+/// The results of one read for many keys. Each requested key has a value, or the cause of its
+/// failure, so one failure hides nothing about the other keys.
+#[derive(Clone, Debug)]
+pub struct Readings<K, V> {
+    known: BTreeMap<K, V>,
+    unknown: BTreeMap<K, Unread>,
+}
+
+impl<K: Ord, V> Readings<K, V> {
+    pub const NOT_ASKED: Self = Self {
+        known: BTreeMap::new(),
+        unknown: BTreeMap::new(),
+    };
+
+    pub fn require(&self, key: &K) -> Result<&V, Unread> {
+        self.known
+            .get(key)
+            .ok_or_else(|| self.unknown.get(key).cloned().unwrap_or(Unread::NotAsked))
+    }
+
+    /// Only for a caller that treats each missing key as unknown.
+    pub const fn known(&self) -> &BTreeMap<K, V> {
+        &self.known
+    }
+
+    /// See [`Self::known`].
+    pub fn into_known(self) -> BTreeMap<K, V> {
+        self.known
+    }
+
+    pub const fn unknown(&self) -> &BTreeMap<K, Unread> {
+        &self.unknown
+    }
+}
+
+impl<K: Ord, V> FromIterator<(K, Result<V, Unread>)> for Readings<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, Result<V, Unread>)>>(results: I) -> Self {
+        let mut known = Vec::new();
+        let mut unknown = Vec::new();
+        for (key, result) in results {
+            match result {
+                Ok(value) => known.push((key, value)),
+                Err(cause) => unknown.push((key, cause)),
+            }
+        }
+
+        Self {
+            known: BTreeMap::from_iter(known),
+            unknown: BTreeMap::from_iter(unknown),
+        }
     }
 }

@@ -80,8 +80,12 @@ impl LeftRecords<'_> {
     async fn compare_uncopied(&self, partitions: Vec<TopicPartition>) -> Stopped {
         let context = self.context;
         let listing = timeout(RESPONSE_TIMEOUT, context.destination.refresh(Topics::All)).await;
-        let copies = read_copies(&context.destination, &partitions, RESPONSE_TIMEOUT).await;
-        let originals = read_originals(&context.source, &partitions, RESPONSE_TIMEOUT).await;
+        let copies = read_copies(&context.destination, &partitions, RESPONSE_TIMEOUT)
+            .await
+            .into_known();
+        let originals = read_originals(&context.source, &partitions, RESPONSE_TIMEOUT)
+            .await
+            .into_known();
 
         let mut counts = BTreeMap::new();
         if let Ok(Ok(listing)) = listing {
@@ -124,12 +128,18 @@ impl LeftRecords<'_> {
         stopped: &mut Stopped,
     ) {
         let context = self.context;
-        let mut originals = read_originals(&context.source, &partitions, RESPONSE_TIMEOUT).await;
+        let mut originals = read_originals(&context.source, &partitions, RESPONSE_TIMEOUT)
+            .await
+            .into_known();
 
         // One lost request must not leave a loss unknown.
         let mut unread = partitions.clone();
         unread.retain(|name| !originals.contains_key(name));
-        originals.extend(read_originals(&context.source, &unread, RESPONSE_TIMEOUT).await);
+        originals.extend(
+            read_originals(&context.source, &unread, RESPONSE_TIMEOUT)
+                .await
+                .into_known(),
+        );
 
         let deadline = Instant::now() + COUNTING_TIMEOUT;
         let mut counts = Vec::new();

@@ -15,7 +15,8 @@ use hyper::{Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::rules::{OnPage, Rules};
+use truemirror_domain::reasons::rules::{LossEffect, OnPage, Rules};
+use truemirror_wire::reason_text::REWORDINGS;
 
 const FRAME: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
@@ -43,7 +44,7 @@ struct Page {
 }
 
 static PAGE: LazyLock<Page> = LazyLock::new(|| {
-    let script = code_lists() + SCRIPT;
+    let script = constants() + SCRIPT;
     let document = FRAME
         .replace("{{style}}", STYLE)
         .replace("{{failures}}", FAILURES)
@@ -62,19 +63,23 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
     }
 });
 
-/// The script's constant `CODES`, with the rules of the codes that the page needs.
-fn code_lists() -> String {
+/// The script's constants: the rules of the codes that it needs, and the wording of stored reasons.
+fn constants() -> String {
     let names = |fits: fn(Rules) -> bool| -> Vec<&str> {
         let codes = Code::ALL.iter().filter(|code| fits(code.rules()));
         codes.map(|code| code.name()).collect()
     };
     let lists = json!({
         "repairs": names(|rules| rules.ends_by_repair),
-        "ownEntries": names(|rules| rules.on_page == OnPage::OwnEntry),
+        "leftOut": names(|rules| rules.loss == LossEffect::LeavesTopicsOut),
+        "offsetsDiffer": names(|rules| rules.offsets_differ),
         "blockedFills": names(|rules| rules.on_page == OnPage::BlockedFill),
         "slowFills": names(|rules| matches!(rules.on_page, OnPage::SlowFill | OnPage::BlockedFill)),
     });
-    format!("const CODES = {lists};\n")
+    format!(
+        "const CODES = {lists};\nconst REWORDINGS = {};\n",
+        json!(REWORDINGS)
+    )
 }
 
 /// True for a browser. Other clients get the list of paths.
@@ -102,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_parts_stay_in_their_elements() {
-        let script = code_lists() + SCRIPT;
+        let script = constants() + SCRIPT;
         for part in [STYLE, &script, FAILURES] {
             for end in ["</s", "<!--", "{{"] {
                 assert!(!part.contains(end), "{end}");

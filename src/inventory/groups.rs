@@ -1,17 +1,25 @@
 //! Reads the offsets and the members of the groups of a cluster. Must not compare two clusters.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::comparison::GroupPositions;
-use truemirror_domain::seen::Unread;
+use futures::future::{join_all, try_join};
+use truemirror_domain::seen::{Readings, Unread};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::offsets::is_retriable_group_error;
-use truemirror_kafka::consumer_groups::readers::{ActiveGroup, active_groups};
+use truemirror_kafka::consumer_groups::listing::{check_coverage, groups_with_members, witnesses};
+use truemirror_kafka::consumer_groups::offsets::{GroupOffsets, read_groups_at};
+use truemirror_kafka::consumer_groups::readers::{ActiveGroup, readers_at};
+use truemirror_wire::error_code::ErrorCode;
 
-use crate::cluster::ClusterInventory;
+use super::cluster::ClusterReader;
+
+/// A group that the cluster does not have.
+static ABSENT: GroupState = GroupState {
+    offsets: BTreeMap::new(),
+    active: None,
+};
 
 /// One group on one cluster.
 #[derive(Clone, Debug, Default)]
@@ -22,73 +30,159 @@ pub struct GroupState {
     pub active: Option<ActiveGroup>,
 }
 
-pub type GroupStates = BTreeMap<Arc<str>, GroupState>;
-
-impl ClusterInventory {
-    /// The committed offsets of the selected groups. They are known only if each coordinator
-    /// responds.
-    pub async fn group_offsets(
-        &self,
-        is_selected: &(dyn Fn(&str) -> bool + Sync),
-    ) -> Result<BTreeMap<Arc<str>, GroupPositions>, Unread> {
-        let groups = self
-            .groups(is_selected)
-            .await
-            .map_err(|cause| self.incomplete(cause))?;
-
-        let mut positions = BTreeMap::new();
-        for (group, offsets) in groups.offsets {
-            match offsets {
-                Ok(offsets) => {
-                    let offsets = offsets
-                        .into_iter()
-                        .map(|(name, committed)| (name, committed.offset));
-                    positions.insert(group, offsets.collect());
-                }
-                Err(code) if is_retriable_group_error(code) => {
-                    return Err(self.incomplete(format!("group {}: {code}", in_prose(&group))));
-                }
-                // The group is gone, or the job for the offsets reports a missing permission.
-                Err(_) => {}
-            }
-        }
-        Ok(positions)
+impl GroupState {
+    pub fn offset(&self, name: &TopicPartition) -> Option<i64> {
+        self.offsets.get(&name.topic)?.get(&name.partition).copied()
     }
 
-    /// The offsets and the members of the selected groups.
+    pub fn commits(&self) -> impl Iterator<Item = (TopicPartition, i64)> {
+        self.offsets.iter().flat_map(|(topic, offsets)| {
+            offsets
+                .iter()
+                .map(|(index, offset)| (TopicPartition::of(topic, *index), *offset))
+        })
+    }
+
+    /// The group's members, if they read this topic.
+    pub fn readers_of(&self, topic: &str) -> Option<&ActiveGroup> {
+        self.active
+            .as_ref()
+            .filter(|active| active.topics().contains(topic))
+    }
+}
+
+/// The requested groups of one cluster.
+#[derive(Clone, Debug)]
+pub struct Groups {
+    pub listed: Readings<Arc<str>, GroupState>,
+    /// Whether every coordinator has listed its groups.
+    pub coverage: Result<(), Unread>,
+}
+
+impl Groups {
+    pub const NOT_ASKED: Self = Self::unlisted(Err(Unread::NotAsked));
+
+    pub const fn unlisted(coverage: Result<(), Unread>) -> Self {
+        Self {
+            listed: Readings::NOT_ASKED,
+            coverage,
+        }
+    }
+
+    /// A group that a complete listing lacks has no offsets and no members.
+    pub fn require(&self, group: &Arc<str>) -> Result<&GroupState, Unread> {
+        match self.listed.require(group) {
+            Err(Unread::NotAsked) => self.coverage.clone().map(|()| &ABSENT),
+            result => result,
+        }
+    }
+
+    /// Each group, and an error for each group or coordinator that could not be read.
+    pub fn all(&self) -> impl Iterator<Item = Result<(&Arc<str>, &GroupState), Unread>> {
+        let errors = self
+            .coverage
+            .as_ref()
+            .err()
+            .into_iter()
+            .chain(self.listed.unknown().values());
+        errors
+            .cloned()
+            .map(Err)
+            .chain(self.listed.known().iter().map(Ok))
+    }
+}
+
+type GroupResults = BTreeMap<Arc<str>, Result<GroupState, Unread>>;
+
+impl ClusterReader<'_> {
+    /// Each broker has its own time limit, so that a silent one hides only its own groups.
     #[truemirror_host::boxed]
-    pub async fn group_states(
-        &self,
-        is_selected: &(dyn Fn(&str) -> bool + Sync),
-    ) -> Result<GroupStates, Unread> {
-        let mut states = GroupStates::new();
-        for (group, positions) in self.group_offsets(is_selected).await? {
-            let offsets = &mut states.entry(group).or_default().offsets;
-            for (name, offset) in positions {
-                offsets
-                    .entry(name.topic)
-                    .or_default()
-                    .insert(name.partition, offset);
+    pub async fn groups(&self, is_selected: &(dyn Fn(&str) -> bool + Sync)) -> Groups {
+        let brokers: Vec<BrokerId> = self.cluster.leaders().brokers.keys().copied().collect();
+        let mut requests = Vec::new();
+        for broker in &brokers {
+            requests.push(self.groups_at(*broker, is_selected));
+        }
+
+        let mut listed = GroupResults::new();
+        let mut coverage = Ok(());
+        for response in join_all(requests).await {
+            match response {
+                Ok(groups) => listed.extend(groups),
+                Err(cause) => coverage = Err(cause),
             }
         }
 
-        let request_timeout = self.cluster.options().request_timeout;
-        let reading = active_groups(&self.cluster, is_selected, request_timeout);
-        let described = self
-            .in_time(reading)
-            .await
-            .map_err(|cause| self.incomplete(cause))?;
-        for (group, active) in described.map_err(|cause| self.incomplete(cause))? {
-            let state = states.entry(group).or_default();
-            for topic in active.topics() {
-                state.offsets.entry(Arc::clone(topic)).or_default();
-            }
-            state.active = Some(active);
+        if coverage.is_ok() {
+            let witnesses = witnesses(self.cluster, &listed.keys().collect(), &BTreeSet::new());
+            let checking =
+                check_coverage(self.cluster, &brokers, &witnesses, self.request_timeout());
+            coverage = self.read("all of its groups", checking).await;
         }
-        Ok(states)
+        Groups {
+            listed: listed.into_iter().collect(),
+            coverage,
+        }
     }
 
-    fn incomplete(&self, cause: impl Display) -> Unread {
-        Unread::Incomplete(format!("{}: {cause}", self.name()))
+    pub async fn groups_with_members(&self) -> Result<BTreeSet<Arc<str>>, Unread> {
+        self.read(
+            "its groups",
+            groups_with_members(self.cluster, self.request_timeout()),
+        )
+        .await
+    }
+
+    async fn groups_at(
+        &self,
+        broker: BrokerId,
+        is_selected: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<GroupResults, Unread> {
+        let reading = try_join(
+            read_groups_at(self.cluster, broker, is_selected, self.request_timeout()),
+            readers_at(self.cluster, broker, is_selected, self.request_timeout()),
+        );
+        let (listed, active) = self
+            .read(&format!("the groups of broker {broker}"), reading)
+            .await?;
+
+        let mut groups = GroupResults::new();
+        for (group, offsets) in listed.offsets {
+            let state = self.state_of(&group, offsets);
+            groups.insert(group, state);
+        }
+
+        for (group, active) in active {
+            if let Some(Ok(state)) = groups.get_mut(&group) {
+                for topic in active.topics() {
+                    state.offsets.entry(Arc::clone(topic)).or_default();
+                }
+                state.active = Some(active);
+            }
+        }
+        Ok(groups)
+    }
+
+    fn state_of(&self, group: &str, offsets: GroupOffsets) -> Result<GroupState, Unread> {
+        let mut state = GroupState::default();
+        match offsets {
+            Ok(offsets) => {
+                for (name, committed) in offsets {
+                    state
+                        .offsets
+                        .entry(name.topic)
+                        .or_default()
+                        .insert(name.partition, committed.offset);
+                }
+            }
+            // The group was deleted after the listing.
+            Err(ErrorCode::GROUP_ID_NOT_FOUND) => {}
+            Err(code) => {
+                return Err(
+                    self.rejected(&format!("the offsets of group {}", in_prose(group)), code)
+                );
+            }
+        }
+        Ok(state)
     }
 }

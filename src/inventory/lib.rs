@@ -7,11 +7,15 @@
 mod access;
 mod cluster;
 mod endpoint;
+mod facts;
 mod groups;
+mod listed;
 pub mod logs;
 mod states;
 
 pub use self::access::Access;
-pub use self::cluster::{ClusterInventory, Listed, TopicEnds};
+pub use self::cluster::{ClusterReader, TopicConfig};
 pub use self::endpoint::Endpoint;
-pub use self::groups::{GroupState, GroupStates};
+pub use self::facts::ClusterFacts;
+pub use self::groups::{GroupState, Groups};
+pub use self::listed::Listed;

@@ -1,18 +1,22 @@
 //! Reads where both logs of partitions start and end. Must not compare their records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::timeout;
-use tracing::debug;
+use tokio::time::{Instant, timeout_at};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forecast::Count;
+use truemirror_domain::seen::Readings;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogEnd, LogStart};
-use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
+use truemirror_kafka::offsets::PartitionError;
+use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds, by_leader};
+
+use super::cluster::ClusterReader;
 
 /// The start and the high watermark of each copy whose leader has responded.
 pub type Copies = BTreeMap<TopicPartition, RangeInclusive<i64>>;
@@ -49,76 +53,105 @@ pub async fn read_copies(
     destination: &Cluster,
     partitions: &[TopicPartition],
     time_limit: Duration,
-) -> Copies {
-    let logs = read(
-        destination,
+) -> Readings<TopicPartition, RangeInclusive<i64>> {
+    let reader = ClusterReader {
+        cluster: destination,
+        time_limit,
+    };
+    read(
+        reader,
         partitions,
         [LogStart, HighWatermark],
-        time_limit,
+        |[start, end]| start..=end,
     )
-    .await;
-    logs.map(|(partition, [start, end])| (partition, start..=end))
-        .collect()
+    .await
 }
 
 pub async fn read_originals(
     source: &Cluster,
     partitions: &[TopicPartition],
     time_limit: Duration,
-) -> Originals {
+) -> Readings<TopicPartition, SourceOffsets> {
     // The highest offsets come first, so records that arrive in between look neither unreplicated
     // nor undecided.
-    let logs = read(
-        source,
-        partitions,
-        [LogEnd, HighWatermark, LogStart, LastStable],
+    let kinds = [LogEnd, HighWatermark, LogStart, LastStable];
+    let to_log = |[log_end, high_watermark, log_start, last_stable]: [i64; 4]| SourceOffsets {
+        log_start,
+        last_stable,
+        high_watermark,
+        log_end,
+    };
+
+    let reader = ClusterReader {
+        cluster: source,
         time_limit,
-    )
-    .await;
-    logs.map(
-        |(partition, [log_end, high_watermark, log_start, last_stable])| {
-            let offsets = SourceOffsets {
-                log_start,
-                last_stable,
-                high_watermark,
-                log_end,
-            };
-            (partition, offsets)
-        },
-    )
-    .collect()
+    };
+    read(reader, partitions, kinds, to_log).await
 }
 
 /// Each leader has its own time limit, so that a silent broker hides only its own partitions.
-async fn read<const N: usize>(
-    cluster: &Cluster,
+async fn read<const N: usize, L>(
+    reader: ClusterReader<'_>,
     partitions: &[TopicPartition],
     kinds: [OffsetKind; N],
-    time_limit: Duration,
-) -> impl Iterator<Item = (TopicPartition, [i64; N])> + use<N> {
+    to_log: fn([i64; N]) -> L,
+) -> Readings<TopicPartition, L> {
     let log_ends = LogEnds::new(
-        cluster,
+        reader.cluster,
         Lane::Control,
-        cluster.options().request_timeout,
+        reader.request_timeout(),
         kinds,
     );
-    let leaders = by_leader(cluster, partitions);
+    let deadline = Instant::now() + reader.time_limit;
+
+    // If this fails, the partitions stay without a leader, and are reported so.
+    timeout_at(deadline, find_leaders(reader.cluster, partitions))
+        .await
+        .ok();
+    let leaders = by_leader(reader.cluster, partitions);
+
     let mut requests = Vec::new();
     for (leader, led) in &leaders {
-        requests.push(timeout(time_limit, log_ends.at(*leader, led)));
+        requests.push(timeout_at(deadline, log_ends.at(*leader, led)));
     }
     let responses = join_all(requests).await;
 
-    let mut logs = Vec::new();
-    for (led, response) in leaders.into_values().zip(responses) {
-        for ((partition, _), offsets) in led.into_iter().zip(response.unwrap_or_default()) {
-            match offsets {
-                Ok(offsets) => logs.push((partition, offsets)),
-                Err(error) => debug!(%partition, error = %chain(&error), "ends of a log not read"),
-            }
-        }
+    let mut results = HashMap::new();
+    for (led, response) in leaders.values().zip(responses) {
+        let names = led.iter().map(|(partition, _)| partition);
+        results.extend(names.zip(response.unwrap_or_default()));
     }
-    logs.into_iter()
+
+    let logs = partitions.iter().map(|partition| {
+        let subject = || format!("the offsets of {partition}");
+        let log = match results.get(partition) {
+            Some(Ok(offsets)) => Ok(to_log(*offsets)),
+            Some(Err(EndsError::Partition(PartitionError::Refused { code, .. }))) => {
+                Err(reader.rejected(&subject(), *code))
+            }
+            Some(Err(error)) => Err(reader.unread(&subject(), chain(error))),
+            None => Err(reader.unread(&subject(), "the partition has no leader that responds")),
+        };
+        (partition.clone(), log)
+    });
+    logs.collect()
+}
+
+/// The client may forget the leaders of a topic that it does not mirror at any time.
+async fn find_leaders(cluster: &Cluster, partitions: &[TopicPartition]) {
+    let known = cluster.leaders();
+    let forgotten: BTreeSet<_> = partitions
+        .iter()
+        .filter(|name| known.partition(name).is_none())
+        .map(|name| Arc::clone(&name.topic))
+        .collect();
+
+    if !forgotten.is_empty() {
+        cluster
+            .refresh(Topics::Named(Vec::from_iter(forgotten)))
+            .await
+            .ok();
+    }
 }
 
 /// True if the cluster surely lacks the partition. An error for its topic leaves that open.

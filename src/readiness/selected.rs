@@ -89,6 +89,17 @@ impl SwitchVerdict {
         // A switch waits for all records, so no commit is ahead of them afterwards.
         findings.retain(|finding| !finding.is(Code::CommitsAhead));
 
+        // No switch changes these ACLs, and `status` lists them.
+        findings.retain(|finding| !finding.is(Code::AclsKept));
+
+        // The operator may have fixed the cause since the last attempt.
+        for finding in findings
+            .iter_mut()
+            .filter(|finding| finding.is_retried_by_switch)
+        {
+            finding.severity = finding.severity.max(Severity::Wait);
+        }
+
         // A repeated command must learn that its switch is done.
         if due.is_empty() {
             for finding in &mut findings {

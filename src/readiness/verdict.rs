@@ -11,8 +11,6 @@ use truemirror_domain::reasons::rules::{InFailover, LossEffect, Rules};
 use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::tools::Grantee;
 
-use crate::PartitionCounts;
-
 /// The effect of a finding on a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -23,7 +21,7 @@ pub enum Severity {
     Wait,
     /// A switch works, but an operator has something to do.
     Task,
-    /// truemirror could not check something.
+    /// Nobody needs to act.
     #[serde(other)]
     Note,
 }
@@ -54,7 +52,7 @@ pub struct Finding {
     /// its own findings.
     #[serde(skip)]
     pub grantee: Option<Grantee>,
-    /// A task that a switch does again itself. The switch ends only if that succeeds.
+    /// A switch tries the failed step again itself, and completes only if that succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retried_by_switch: bool,
     /// The remedy deletes a topic. That is safe only until the applications move.
@@ -119,6 +117,11 @@ impl Finding {
     /// True if a switch would be refused, or would have to wait.
     pub fn blocks_switch(&self) -> bool {
         self.severity <= Severity::Wait
+    }
+
+    /// True if a switch that began now would be rejected, or would wait for the end of the finding.
+    pub fn stalls_switch(&self) -> bool {
+        self.is_obstacle() || (self.blocks_switch() && self.rules().stalls_switch)
     }
 
     /// True if the source has topics that no failover moves, and whose records nobody counts.
@@ -188,6 +191,16 @@ pub struct Process {
     pub host_name: Option<String>,
     /// The URL of its status page, if the process names one.
     pub page: Option<String>,
+}
+
+/// The partitions of the topics that a mirror has, or is about to take.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartitionCounts {
+    /// By the name of the state. A partition without a record is UNKNOWN.
+    pub by_state: BTreeMap<String, usize>,
+    /// The FAILED partitions whose repair goes on without an operator.
+    pub under_repair: usize,
 }
 
 /// The way in which an operator has made a cluster active.
@@ -285,12 +298,12 @@ pub struct Verdict {
     pub has_offsets_left_behind: bool,
     /// The sum of the ends of all copies. Its growth is the rate.
     pub copied: Option<i64>,
-    /// The partitions of `topics`; `None` if their states are unknown, or were not asked for.
+    /// `None` if the states of the partitions are unknown, or were not asked for.
     pub partitions: Option<PartitionCounts>,
     /// The processes that have the mirror; `None` if they are unknown.
     pub processes: Option<Vec<Process>>,
-    /// The command that has made a cluster active. Both verdicts of a pair have the same one, unless
-    /// both clusters have clients: then each has the command for its source.
+    /// The command that has made a cluster active. Both verdicts of a pair have the same one,
+    /// unless both clusters have clients: then each has the command for its source.
     pub last_command: Option<LastCommand>,
     /// Whether the pair denies writes at the source once that is the standby; `None` if unknown.
     pub fences_source: Option<bool>,

@@ -13,6 +13,7 @@ use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_takeover::Cut;
 use truemirror_verify::Surplus;
 use truemirror_verify::alignment::Alignment;
+use truemirror_wire::reason_text;
 
 use super::subject::Subject;
 use super::unknown::Unknown;
@@ -92,7 +93,7 @@ impl Subject<'_> {
             ))),
             Alignment::Differs(failure) => {
                 let recorded = RecordedFailure::of(&failure, policy);
-                let message = in_partition(&recorded.reason.message());
+                let message = in_partition(&reason_text::reword(&recorded.reason.message()));
                 match recorded.diverged_at {
                     Some(_) => TopicComparison::Differs(message),
                     None => TopicComparison::Fails(message),

@@ -36,6 +36,14 @@ pub trait Sources: Send + Sync {
         scope: FinishScope,
     ) -> Option<BoxFuture<'static, FinishReport>>;
 
+    /// Those of `topics` whose end offsets on the old cluster `finish` cannot read now; `None` if
+    /// this process does not have the mirror.
+    fn unread_for_finish(
+        &self,
+        mirror: &str,
+        topics: BTreeSet<Arc<str>>,
+    ) -> Option<BoxFuture<'static, Vec<Arc<str>>>>;
+
     /// The verdicts for a switch of this mirror.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
 

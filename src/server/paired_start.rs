@@ -15,7 +15,7 @@ impl MirrorService {
     /// The topics that the mirror selects but has not recorded, because its pair has them or an
     /// operator must decide.
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
-        let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
+        let mut topics: Vec<Arc<str>> = pairing.records().their_topics().into_keys().collect();
         for (name, planned) in pairing.plan().topics {
             if matches!(planned.act, Act::Wait(reason) if reason.awaits_direction()) {
                 topics.push(name);

@@ -53,11 +53,24 @@ impl MirrorService {
             .filter(|(_, value)| is_recoverable(value))
             .collect();
 
+        let requested: BTreeSet<_> = request
+            .topics
+            .into_iter()
+            .map(|topic| topic.topic_name)
+            .collect();
+        let retried = failed
+            .iter()
+            .map(|(key, _)| Arc::clone(&key.partition.topic))
+            .collect();
+        let unread = self.unread_ends(&mirror, &requested - &retried).await;
+
         let mut outcomes: BTreeMap<Arc<str>, Result<(), CallError>> = BTreeMap::new();
         let mut remarks: BTreeMap<Arc<str>, TopicRemark> = BTreeMap::new();
-        for topic in request.topics {
-            let name = topic.topic_name;
-            if let Some(remark) = self.task_of(&mirror, &name) {
+        for name in requested {
+            let acceptance = unread
+                .contains(&name)
+                .then_some(TopicRemark::AcknowledgesTask);
+            if let Some(remark) = self.task_of(&mirror, &name).or(acceptance) {
                 remarks.insert(Arc::clone(&name), remark);
             }
 
@@ -97,7 +110,13 @@ impl MirrorService {
                 request.forwarded || with_task.contains(topic) || given_up.contains(topic)
             });
             let acknowledged = self
-                .acknowledge(&mirror, &to_acknowledge, given_up, request.forwarded)
+                .acknowledge(
+                    &mirror,
+                    &to_acknowledge,
+                    given_up,
+                    unread,
+                    request.forwarded,
+                )
                 .await;
             if let Err(error) = acknowledged {
                 for topic in to_acknowledge {
@@ -154,13 +173,31 @@ impl MirrorService {
             .then_some(TopicRemark::AcknowledgesTask)
     }
 
-    /// Ends the tasks of topics and allows the repairs that were `given_up`, at the coordinator of
-    /// the mirror. A request is forwarded only once.
+    /// Those of `topics` that `finish` rejects because it cannot read their end offsets.
+    async fn unread_ends(
+        &self,
+        mirror: &Arc<str>,
+        mut topics: BTreeSet<Arc<str>>,
+    ) -> BTreeSet<Arc<str>> {
+        let model = self.states.model();
+        let accepted = model.noted_topics(NoteKind::UnreadEndsAccepted, mirror);
+        topics.retain(|topic| !is_rescue_topic(topic) && !accepted.contains(topic));
+
+        let sources = self.sources.as_ref().filter(|_| !topics.is_empty());
+        match sources.and_then(|sources| sources.unread_for_finish(mirror, topics)) {
+            Some(reading) => reading.await.into_iter().collect(),
+            None => BTreeSet::new(),
+        }
+    }
+
+    /// Ends the tasks of topics, allows the repairs that were `given_up`, and accepts the `unread`
+    /// end offsets, at the coordinator of the mirror. A request is forwarded only once.
     async fn acknowledge(
         &self,
         mirror: &Arc<str>,
         topics: &[Arc<str>],
         given_up: BTreeSet<Arc<str>>,
+        unread: BTreeSet<Arc<str>>,
         is_forwarded: bool,
     ) -> Result<(), CallError> {
         if topics.is_empty() {
@@ -185,6 +222,9 @@ impl MirrorService {
         }
 
         self.states.allow_repairs(mirror, given_up).await?;
+        self.states
+            .set_notes(mirror, Vec::from_iter(unread), Note::UnreadEndsAccepted)
+            .await?;
         Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }
 

@@ -33,7 +33,7 @@ impl Periodic for Finishing<'_> {
         let pairing = states.pairing(mirror);
         let theirs = pairing
             .as_ref()
-            .map(|pairing| pairing.finished_by_pair())
+            .map(|pairing| pairing.records().finished_by_pair())
             .unwrap_or_default();
         if !model.finished(mirror).includes(&theirs) {
             if states.note_finished(mirror, theirs).await == Ok(true) {

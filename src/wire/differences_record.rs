@@ -9,7 +9,7 @@ use truemirror_domain::state_topic::differences::{
 use crate::schema::wire_struct;
 
 /// The kinds by their stored numbers.
-const KINDS: [(i8, DifferenceKind); 14] = [
+const KINDS: [(i8, DifferenceKind); 20] = [
     (0, DifferenceKind::NoLeader),
     (1, DifferenceKind::LeaderSilent),
     (2, DifferenceKind::Unreplicated),
@@ -24,6 +24,12 @@ const KINDS: [(i8, DifferenceKind); 14] = [
     (11, DifferenceKind::Config),
     (12, DifferenceKind::Acl),
     (13, DifferenceKind::JobFailed),
+    (14, DifferenceKind::OpenTransaction),
+    (15, DifferenceKind::GroupOnBoth),
+    (16, DifferenceKind::GroupsHidden),
+    (17, DifferenceKind::FinalConfigs),
+    (18, DifferenceKind::UnmirroredInput),
+    (19, DifferenceKind::TopicFailed),
 ];
 
 wire_struct! {

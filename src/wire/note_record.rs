@@ -62,7 +62,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 31] = [
+const KINDS: [NoteKind; 32] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -94,6 +94,7 @@ const KINDS: [NoteKind; 31] = [
     NoteKind::ConfigMismatches,
     NoteKind::FailoverTime,
     NoteKind::EarlyRescue,
+    NoteKind::UnreadEndsAccepted,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -129,6 +130,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::ConfigMismatches => 86,
         NoteKind::FailoverTime => 87,
         NoteKind::EarlyRescue => 88,
+        NoteKind::UnreadEndsAccepted => 89,
     }
 }
 
@@ -256,6 +258,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::Acknowledged
         | Note::Chosen
         | Note::Switched
+        | Note::UnreadEndsAccepted
         | Note::MirrorFinished
         | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) | Note::FailoverOffsets(ends) => ends.clone(),
@@ -314,6 +317,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::Acknowledged => Note::Acknowledged,
         NoteKind::Chosen => Note::Chosen,
         NoteKind::Switched => Note::Switched,
+        NoteKind::UnreadEndsAccepted => Note::UnreadEndsAccepted,
         NoteKind::MirrorFinished => Note::MirrorFinished,
         NoteKind::Finished => Note::Finished(match i64::from_be_bytes(take(ONLY_PLACE)) {
             DESTINATION_IS_ACTIVE => Side::Destination,
@@ -481,6 +485,7 @@ mod tests {
             (Note::Began(Start::Latest), 81, [(0, -1)].into()),
             (Note::Began(Start::Time(5)), 81, [(0, 5)].into()),
             (Note::Chosen, 37, [].into()),
+            (Note::UnreadEndsAccepted, 89, [].into()),
             (Note::CommitsAhead, 72, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),
             (Note::Compacted(closed), 60, ends_and_ids),

@@ -116,6 +116,40 @@ const WORDS_OF_CODES: &[(Code, &str)] = &[
     ),
 ];
 
+/// Phrases that stored reasons must keep for older versions, each with the words that operators see
+/// instead.
+pub const REWORDINGS: [(&str, &str); 8] = [
+    (", which cannot be done: ", ", but this needs an operator: "),
+    (WAITS, "; the repair is waiting: "),
+    (
+        "the destination topic is to be deleted and mirrored again",
+        "the repair recreates the destination topic",
+    ),
+    (
+        "the records that only the destination has are to be removed",
+        "the repair truncates the destination topic",
+    ),
+    (
+        "by hand, it can have records that the source lacks",
+        "manually, because it may have records that are missing on the source",
+    ),
+    ("deleted and created anew", "recreated"),
+    ("the source refuses Fetch", "the source rejects Fetch"),
+    (
+        "the destination refuses the batch",
+        "the destination rejects the batch",
+    ),
+];
+
+/// A stored reason, or its message, as operators see it. The result must never be stored.
+pub fn reword(text: &str) -> String {
+    REWORDINGS
+        .iter()
+        .fold(text.to_owned(), |text, (stored, shown)| {
+            text.replace(stored, shown)
+        })
+}
+
 pub fn encode(reason: &Reason) -> String {
     let mut text = String::new();
     for label in reason.label.iter().chain(&reason.cause) {

@@ -134,7 +134,7 @@ fn offsets_on_other_cluster(topic: &ConsumedTopic, are_both_read: bool) -> Strin
     match topic.behind {
         Some(0) => "in sync".to_owned(),
         Some(offsets) => format!("{offsets} behind"),
-        None if topic.active.is_none() => "-".to_owned(),
+        None if topic.reads_on.is_none() => "-".to_owned(),
         None if are_both_read => "no offsets".to_owned(),
         None => "unknown".to_owned(),
     }

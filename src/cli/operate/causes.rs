@@ -15,7 +15,7 @@ pub(super) struct Cause<'d> {
     pub(super) partitions: Vec<TopicPartition>,
     pub(super) state: &'d str,
     /// That of the first partition. The others can differ in their offsets.
-    pub(super) reason: Option<&'d str>,
+    pub(super) reason: Option<String>,
 }
 
 impl Cause<'_> {
@@ -53,7 +53,7 @@ pub(super) fn by_cause<'d>(
                 .or_insert_with(|| Cause {
                     partitions: Vec::new(),
                     state,
-                    reason,
+                    reason: reason.map(reason_text::reword),
                 });
             cause.partitions.push(TopicPartition::of(
                 &topic.topic_name,

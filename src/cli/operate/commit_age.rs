@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use truemirror_domain::reasons::Code;
-use truemirror_readiness::{Depth, Verdict};
+use truemirror_readiness::{Depth, Finding, Verdict};
 
 use super::findings::request_report;
 use super::members::listeners_of;
@@ -56,6 +56,17 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
             .any(|one| one.rules().offsets_differ)
     {
         return format!("consumer offsets for some groups are out of sync on {standby}");
+    }
+
+    // A synced offset is clamped to the mirrored records, whatever its age.
+    if verdict.has(Code::FirstCopy) && verdict.copies_commits != Some(false) {
+        return format!(
+            "consumer offsets on {standby} may be behind until the initial sync completes"
+        );
+    }
+    let is_unchecked = |finding: &Finding| finding.is(Code::NotChecked) && finding.blocks_switch();
+    if verdict.findings.iter().any(is_unchecked) {
+        return format!("consumer offsets on {standby} may be stale: some checks have failed");
     }
 
     match verdict.commit_age_seconds {

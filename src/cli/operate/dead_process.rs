@@ -2,10 +2,9 @@
 //! its group until its session times out, so both clusters still look healthy.
 
 use truemirror_config::Config;
-use truemirror_domain::reasons::Code;
 use truemirror_host::host_name;
 use truemirror_kafka::network::errors::is_connection_refused;
-use truemirror_readiness::{Finding, Severity, Verdict};
+use truemirror_readiness::{Finding, Verdict, stopped_process};
 
 use super::route::{SEARCH_TIMEOUT, listener_address};
 use super::server::{OperateError, Server, ServerArgs};
@@ -33,9 +32,5 @@ pub(super) async fn find(verdict: &Verdict, config: &Config, args: &ServerArgs) 
         Err(OperateError::Unreachable { source, .. }) if is_connection_refused(&source)
     );
 
-    let site = &verdict.destination.name;
-    let text =
-        format!("the truemirror process at {site} has just stopped, so nothing is being mirrored");
-    let remedy = "check its log for the cause, and restart it on this host";
-    is_refused.then(|| Finding::new(Severity::Obstacle, Code::NoProcess, text, remedy))
+    is_refused.then(|| stopped_process(verdict))
 }

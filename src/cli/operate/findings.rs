@@ -46,7 +46,7 @@ pub(super) async fn of_switch(
     mirror: &str,
     selection: &Selection,
 ) -> Result<SwitchVerdict, OperateError> {
-    let request = Depth::Lag.request(Some(mirror), CLUSTER_TIMEOUT);
+    let request = Depth::Switch.request(Some(mirror), CLUSTER_TIMEOUT);
     let deadline = Instant::now() + CLUSTER_TIMEOUT;
     loop {
         let report = request_report(args, &request, 3 * CLUSTER_TIMEOUT).await?;
@@ -117,7 +117,13 @@ pub(super) async fn of_stop(
 }
 
 pub(super) fn warnings(findings: &[Finding]) -> String {
-    labelled("WARNING: ", findings)
+    // After the move, a deletion would hit the cluster of the applications.
+    let mut findings = findings.to_vec();
+    for finding in findings.iter_mut().filter(|one| one.advises_deletion) {
+        "for the next step, run: truemirror status".clone_into(&mut finding.remedy);
+    }
+
+    labelled("WARNING: ", &findings)
 }
 
 /// A note keeps the label that it has in `status`, so that an ordinary switch shows no warning.
@@ -132,12 +138,7 @@ pub(super) fn labelled(label: &str, findings: &[Finding]) -> String {
     findings
         .iter()
         .flat_map(|finding| {
-            // After the move, the deletion would hit the cluster of the applications.
-            let remedy = if finding.advises_deletion {
-                "to do: for the next step, run: truemirror status".to_owned()
-            } else {
-                format!("to do: {}", finding.remedy)
-            };
+            let remedy = format!("to do: {}", finding.remedy);
             let lines = finding.text.lines().chain(remedy.lines());
             [label.to_owned(), Vec::from_iter(lines).join("\n  ") + "\n"]
         })

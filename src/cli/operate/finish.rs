@@ -59,7 +59,12 @@ pub(crate) async fn finish(target: &Target, flags: &FinishFlags) -> Result<bool,
     }
     if !report.is_recorded {
         if flags.dry_run {
-            print("Ready to finish (dry run, nothing was changed).\n")?;
+            let result = if report.warnings.is_empty() {
+                "Ready to finish"
+            } else {
+                "Review the warnings before you finish"
+            };
+            print(&format!("{result} (dry run, nothing was changed).\n"))?;
             return Ok(true);
         }
         Consent::unless(flags.yes).obtain("stop mirroring them permanently")?;

@@ -225,7 +225,7 @@ fn given_up_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> Str
     };
 
     let stored = reason_text::decode(switch.reason.as_deref().unwrap_or("the reason is unknown"));
-    let reason = stored.message();
+    let reason = reason_text::reword(&stored.message());
     let mut remedy = String::new();
     let mirroring = if stored.is(Code::TopicPaused) {
         remedy = format!("To mirror them again, run: truemirror resume --mirror {mirror} --all\n");

@@ -205,7 +205,7 @@ pub(super) fn halted(
     for cause in by_cause(topics, |one| state_of(one) == PartitionState::Failed) {
         let partitions = cause.partitions.iter();
         let missing = partitions.map(|name| missing_in(&name.topic, name.partition));
-        let reason = cause.reason.unwrap_or(UNKNOWN);
+        let reason = cause.reason.as_deref().unwrap_or(UNKNOWN);
         lines.push(format!(
             "{}: {}; reason: {reason}",
             cause.subject(),

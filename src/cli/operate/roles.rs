@@ -138,8 +138,16 @@ fn switch(verdict: &Verdict) -> String {
     match severities.min() {
         Some(Severity::Obstacle) => BLOCKED.to_owned(),
         Some(Severity::Wait) => "not ready yet".to_owned(),
+        _ if excludes_all_topics(verdict) => "is not possible: no topic is mirrored".to_owned(),
         _ => format!("ready: truemirror switch {}", verdict.flags_for_all()),
     }
+}
+
+fn excludes_all_topics(verdict: &Verdict) -> bool {
+    verdict.findings.iter().any(|finding| {
+        let is_excluded = |topic| finding.topics.contains(topic);
+        finding.is(Code::NotMirrored) && verdict.topics.iter().all(is_excluded)
+    })
 }
 
 /// A site that comes back alone cannot know whether the other site became active in the meantime.

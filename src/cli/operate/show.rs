@@ -339,14 +339,16 @@ fn reason(row: &Row<'_>) -> String {
         Some(repair) if repair.is_repaired_unaided() => {
             return "the repair runs automatically".to_owned();
         }
-        Some(repair) => return reason_text::encode(&repair),
+        Some(repair) => return reason_text::reword(&reason_text::encode(&repair)),
         None => {}
     }
 
     let partition = row.partition;
     let state = state_of(partition);
     let message = partition.error_message.as_deref();
-    let mut parts = vec![message.unwrap_or_else(|| of_state(state)).to_owned()];
+    let mut parts = vec![reason_text::reword(
+        message.unwrap_or_else(|| of_state(state)),
+    )];
 
     if state == PartitionState::Failed {
         parts.push(retry_text(row));
@@ -462,7 +464,7 @@ fn failure_table(rows: &[Row<'_>]) -> String {
             partition.partition_index.to_string(),
             retry,
             next,
-            partition.error_message.as_deref().unwrap_or("-").to_owned(),
+            reason_text::reword(partition.error_message.as_deref().unwrap_or("-")),
         ]);
     }
 

@@ -7,10 +7,8 @@ use futures::future::join_all;
 use serde::Serialize;
 use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
-use truemirror_readiness::{Depth, Finding, Severity, Verdict};
-use truemirror_terminal::output::{counted, grouped, to_json};
-use truemirror_wire::mirror_rpc::DescribedMirror;
-use truemirror_wire::reason_text;
+use truemirror_readiness::{Depth, Finding, Severity, Verdict, growing_lag};
+use truemirror_terminal::output::{grouped, to_json};
 
 use super::arguments::StatusArgs;
 use super::commit_age;
@@ -125,37 +123,11 @@ async fn verdicts_of_process(
         for mirror in &gathered.mirrors {
             let is_same = |verdict: &&mut Verdict| *verdict.mirror == *mirror.mirror_name;
             if let Some(verdict) = verdicts.iter_mut().find(is_same) {
-                verdict.findings.extend(falling_behind(mirror));
+                verdict.findings.extend(growing_lag(mirror));
             }
         }
     }
     Ok(verdicts)
-}
-
-/// The task for partitions whose lag grows, with the first one as an example.
-fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
-    let mut slow = Vec::new();
-    for topic in &mirror.topics {
-        for partition in &topic.partitions {
-            let reason = partition.error_message.as_deref().map(reason_text::decode);
-            if let Some(reason) = reason
-                && reason.is(Code::SlowTransactions)
-            {
-                let name = format!("{}-{}", topic.topic_name, partition.partition_index);
-                slow.push((name, reason));
-            }
-        }
-    }
-
-    let (example, reason) = slow.first()?;
-    let partitions = counted(slow.len(), "partition");
-    let text = format!("the lag is growing in {partitions}, such as {example}");
-    Some(Finding::new(
-        Severity::Task,
-        Code::SlowTransactions,
-        text,
-        reason.message(),
-    ))
 }
 
 impl Status {

@@ -240,7 +240,7 @@ impl<'p> Preview<'p> {
             topics,
             contact: self.contact(),
             abandons_source: self.flags.abandon_source,
-            is_switch_refused: self.verdict.losses.iter().any(Finding::is_obstacle),
+            is_switch_refused: self.verdict.losses.iter().any(Finding::stalls_switch),
             loss,
             warnings: self.verdict.losses.len() + warnings.len(),
         };

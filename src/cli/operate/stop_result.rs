@@ -67,7 +67,7 @@ struct PartitionJson<'r> {
     end_offset: i64,
     source_end_offset: Option<i64>,
     ending: &'static str,
-    open_transactions: i32,
+    open_transactions: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unconfirmed: Option<Range<i64>>,
     loss: LossReport,
@@ -290,7 +290,7 @@ impl Results {
             end_offset: partition.stopped.end_offset,
             source_end_offset: partition.stopped.source_end_offset,
             ending: ending_name(partition.stopped.ending),
-            open_transactions: partition.stopped.open_transactions,
+            open_transactions: partition.stopped.known_open_transactions(),
             unconfirmed: partition
                 .stopped
                 .unconfirmed

@@ -170,6 +170,13 @@ impl SwitchCommand<'_> {
                 self.consent.ensure_possible()?;
                 return Ok(false);
             }
+            if flags.dry_run && verdict.findings.iter().any(Finding::stalls_switch) {
+                eprint(&format!(
+                    "{prefix}not ready to switch to {destination} yet. For the next step, run: \
+                     truemirror status\n"
+                ))?;
+                return Ok(false);
+            }
             if flags.dry_run {
                 print(&format!(
                     "{prefix}ready to switch to {destination} (dry run, nothing was changed)\n"

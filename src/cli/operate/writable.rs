@@ -62,7 +62,7 @@ impl Delay {
 
         let mut causes = Vec::new();
         for cause in by_cause(&topics, is_unstopped) {
-            causes.push(match cause.reason {
+            causes.push(match &cause.reason {
                 Some(reason) => format!("{}: {reason}", cause.subject()),
                 None if cause.state == PartitionState::Stopping.name() => format!(
                     "{}: waiting for the remaining records from {source}",

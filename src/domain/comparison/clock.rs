@@ -14,6 +14,10 @@ use crate::state_topic::differences::{
 /// The grace period of a difference that waits for no round of a job.
 const SHORT_GRACE: Duration = Duration::from_secs(20);
 
+/// Kafka's default of `transaction.max.timeout.ms`. A shorter transaction ends when its producer
+/// stops.
+const LONGEST_TRANSACTION: Duration = Duration::from_secs(15 * 60);
+
 /// The most characters of a stored detail.
 const DETAIL_LENGTH: usize = 1_000;
 
@@ -30,7 +34,9 @@ pub struct LookTime {
 struct Watched {
     since: Duration,
     target: Option<i64>,
-    /// The previous target was reached too late, so the offset is not known to keep up.
+    /// A look has found the difference unchanged after its grace period.
+    is_overdue: bool,
+    /// The previous target was overdue, so the offset is not known to keep up.
     was_late: bool,
 }
 
@@ -69,6 +75,7 @@ impl DifferenceClock {
             let anew = |was_late| Watched {
                 since: now.elapsed,
                 target: difference.progress.map(|progress| progress.target),
+                is_overdue: false,
                 was_late,
             };
 
@@ -76,14 +83,18 @@ impl DifferenceClock {
                 // A new coordinator goes on where the last one has stopped.
                 None => anew(noted.get(subject).is_some_and(|noted| noted.is_lasting)),
                 Some(None) => anew(false),
-                Some(Some(old)) if has_reached(difference, old) => anew(is_overdue(old)),
-                Some(Some(old)) => *old,
+                Some(Some(old)) if has_reached(difference, old) => anew(old.is_overdue),
+                Some(Some(old)) => Watched {
+                    is_overdue: is_overdue(old),
+                    ..*old
+                },
             };
             watched.insert(key, one);
 
-            // Other verdicts read only the groups that the note names.
-            let is_needed_now = difference.has_known_cause && subject.kind.area() == Area::Groups;
-            if one.was_late || is_overdue(&one) {
+            // Other processes read the partitions themselves, but learn all else from the note.
+            let is_needed_now =
+                difference.has_known_cause && subject.kind.area() != Area::Partitions;
+            if one.was_late || one.is_overdue {
                 due.insert(subject.clone(), entry(difference, true, noted, now));
             } else if is_needed_now && !due.contains_key(subject) {
                 due.insert(subject.clone(), entry(difference, false, noted, now));
@@ -100,13 +111,13 @@ impl DifferenceClock {
 }
 
 fn grace_of(kind: DifferenceKind, usual: Duration) -> Duration {
-    if matches!(
-        kind,
-        DifferenceKind::Unreplicated | DifferenceKind::JobFailed
-    ) {
-        SHORT_GRACE
-    } else {
-        usual
+    match kind {
+        DifferenceKind::Unreplicated
+        | DifferenceKind::LogBehind
+        | DifferenceKind::JobFailed
+        | DifferenceKind::FinalConfigs => SHORT_GRACE,
+        DifferenceKind::OpenTransaction => LONGEST_TRANSACTION,
+        _ => usual,
     }
 }
 
@@ -127,7 +138,11 @@ fn entry(
     let detail: String = difference.detail.chars().take(DETAIL_LENGTH).collect();
     // Other processes cannot ask a job for its error, so the note must have the current one.
     let is_current = |old: &NotedDifference| {
-        difference.subject.kind != DifferenceKind::JobFailed || old.detail == detail
+        let is_error = matches!(
+            difference.subject.kind,
+            DifferenceKind::JobFailed | DifferenceKind::FinalConfigs | DifferenceKind::TopicFailed
+        );
+        !is_error || old.detail == detail
     };
 
     match noted.get(&difference.subject) {

@@ -2,6 +2,7 @@
 //! compare facts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,9 @@ pub struct Difference {
     pub detail: String,
     /// Set for an offset that follows another one.
     pub progress: Option<Progress>,
-    /// The cause is known and no round removes it, so the difference is reported at once.
+    /// The offsets that only one log has, or that a group would skip.
+    pub offsets: Option<Range<i64>>,
+    /// The difference is more than the usual delay of a round, so it is reported at once.
     pub has_known_cause: bool,
 }
 
@@ -28,8 +31,8 @@ pub struct Progress {
 }
 
 impl Difference {
-    /// A difference that a job has met.
-    pub fn of_job(
+    /// A difference about a group, a config, an ACL or a job.
+    pub fn named(
         kind: DifferenceKind,
         topic: Option<&Arc<str>>,
         name: &str,
@@ -44,6 +47,7 @@ impl Difference {
             partition: None,
             detail,
             progress: None,
+            offsets: None,
             has_known_cause: false,
         }
     }
@@ -62,7 +66,32 @@ impl Difference {
             partition: Some(name.partition),
             detail,
             progress: None,
+            offsets: None,
             has_known_cause: false,
+        }
+    }
+
+    #[must_use]
+    pub fn with_known_cause(self) -> Self {
+        Self {
+            has_known_cause: true,
+            ..self
+        }
+    }
+
+    /// The partition and its [`Self::offsets`], if the difference is of this kind.
+    pub fn offsets_of(&self, kind: DifferenceKind) -> Option<(TopicPartition, Range<i64>)> {
+        let offsets = self.offsets.clone().filter(|_| self.subject.kind == kind)?;
+        Some((
+            TopicPartition::of(self.subject.topic.as_ref()?, self.partition?),
+            offsets,
+        ))
+    }
+
+    pub(super) fn at(self, offsets: Range<i64>) -> Self {
+        Self {
+            offsets: Some(offsets),
+            ..self
         }
     }
 
@@ -81,6 +110,10 @@ pub struct JobReads {
     pub differences: Vec<Difference>,
     /// All other groups had equal offsets. `None` without a recent round that has read all groups.
     pub unequal_groups: Option<BTreeSet<Arc<str>>>,
+    /// The topics whose consumer offsets the last complete round has synced.
+    pub synced_topics: Arc<BTreeSet<Arc<str>>>,
+    /// For each other topic that synced groups read: one of these groups.
+    pub other_inputs: BTreeMap<Arc<str>, Arc<str>>,
     /// The time since each job has compared both clusters.
     pub ages: BTreeMap<JobName, Duration>,
 }
@@ -92,6 +125,8 @@ pub struct Comparison {
     pub differences: Vec<Difference>,
     /// The areas that this look could not compare. Their noted differences still count.
     pub unread: BTreeSet<Area>,
+    /// The same for single groups.
+    pub unread_groups: BTreeSet<Arc<str>>,
 }
 
 /// A difference that an operator sees.
@@ -106,13 +141,19 @@ pub struct Reported<'c> {
 impl Comparison {
     /// True if this look cannot tell whether a difference of an earlier look still exists.
     pub(super) fn leaves_open(&self, subject: &Subject) -> bool {
-        self.unread.contains(&subject.kind.area()) && self.covers(subject)
+        let area = subject.kind.area();
+        let is_unread_group = area == Area::Groups
+            && subject
+                .name
+                .as_ref()
+                .is_some_and(|group| self.unread_groups.contains(group));
+        (self.unread.contains(&area) || is_unread_group) && self.covers(subject)
     }
 
     pub fn covers(&self, subject: &Subject) -> bool {
         match &subject.topic {
             Some(topic) => self.topics.contains(topic),
-            None => !self.topics.is_empty(),
+            None => !self.topics.is_empty() || subject.kind == DifferenceKind::TopicFailed,
         }
     }
 

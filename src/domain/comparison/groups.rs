@@ -1,7 +1,6 @@
-//! Compares where a group would go on at each cluster. Must not choose an offset to commit.
+//! Compares where a group would resume on each cluster. Must not choose an offset to commit.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -10,71 +9,86 @@ use crate::side::BySide;
 use crate::state_topic::differences::DifferenceKind;
 use crate::types::TopicPartition;
 
-/// The committed offsets of one group.
-pub type GroupPositions = BTreeMap<TopicPartition, i64>;
-
+/// One group in one mirrored partition.
 #[derive(Clone, Debug)]
-pub struct GroupFacts {
+pub struct OffsetFacts {
     pub group: Arc<str>,
-    /// The destination must have been read first. Then a copied offset is never ahead.
-    pub offsets: BySide<GroupPositions>,
-    pub has_members_on_destination: bool,
-    /// The copies have a prefix, so members on the destination may read them at their own pace.
+    pub partition: TopicPartition,
+    pub on_source: i64,
+    /// Must have been read before `on_source`. Then a synced offset is ahead only after a reset.
+    pub on_destination: Option<i64>,
+    /// The offset sync may replace `on_destination`, even with a lower offset.
+    pub is_own_commit: bool,
+    /// On the source only the members for this topic count. On the destination, any member makes
+    /// Kafka reject truemirror's commits.
+    pub has_members: BySide<bool>,
+    /// The copies have a prefix, so consumers on the destination may read them at their own pace.
     pub may_read_copies: bool,
+    pub source_start: i64,
+    /// From the destination's log start offset to its high watermark.
+    pub copy: RangeInclusive<i64>,
 }
 
-/// `copies` has the logs of the destination. Offsets in other partitions are not compared.
-pub fn group_differences(
-    facts: &GroupFacts,
-    copies: &BTreeMap<TopicPartition, RangeInclusive<i64>>,
-    clusters: BySide<&str>,
-) -> Vec<Difference> {
-    let differences = facts
-        .offsets
-        .source
-        .iter()
-        .filter_map(|(name, source_offset)| {
-            offset_difference(facts, name, *source_offset, copies.get(name)?, clusters)
-        });
-    differences.collect()
-}
+pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<Difference> {
+    // A synced offset is clamped to the log. A log that is too short is a difference of its own.
+    // No group can skip or repeat records that the source has deleted.
+    let log_end = *facts.copy.end();
+    let position = |offset: i64| {
+        offset
+            .max(facts.source_start)
+            .min(log_end)
+            .max(*facts.copy.start())
+    };
+    let target = position(facts.on_source);
+    let difference = |kind| difference_of(kind, facts, clusters);
 
-fn offset_difference(
-    facts: &GroupFacts,
-    name: &TopicPartition,
-    source_offset: i64,
-    copy: &RangeInclusive<i64>,
-    clusters: BySide<&str>,
-) -> Option<Difference> {
-    // A copied offset is cut to the log. If that log is too short, it has a difference of its own.
-    let within_copy = |offset: i64| offset.min(*copy.end()).max(*copy.start());
-    let target = within_copy(source_offset);
-    let copied = facts.offsets.destination.get(name).copied();
-
-    let order = copied.map(|offset| within_copy(offset).cmp(&target));
-    let kind = match (order, facts.has_members_on_destination) {
-        // The members have read these records on the destination, so the group skips none.
-        (Some(Ordering::Equal), _) | (Some(Ordering::Greater), true) => return None,
-        (None | Some(Ordering::Less), true) => DifferenceKind::GroupOnStandby,
-        (None, false) => DifferenceKind::OffsetMissing,
-        (Some(Ordering::Less), false) => DifferenceKind::OffsetBehind,
-        (Some(Ordering::Greater), false) => DifferenceKind::OffsetAhead,
+    let Some(committed) = facts.on_destination else {
+        let kind = if facts.has_members.destination {
+            DifferenceKind::GroupOnStandby
+        } else {
+            DifferenceKind::OffsetMissing
+        };
+        return Some(difference(kind).with_known_cause());
     };
 
+    let reached = position(committed);
+    let progress = Progress { reached, target };
+    let has_moved =
+        facts.has_members.destination && (facts.may_read_copies || !facts.has_members.source);
+
+    match reached.cmp(&target) {
+        Ordering::Equal => None,
+        Ordering::Less if facts.has_members.destination => Some(Difference {
+            has_known_cause: !facts.may_read_copies,
+            ..difference(DifferenceKind::GroupOnStandby).following(progress)
+        }),
+        Ordering::Less => Some(difference(DifferenceKind::OffsetBehind).following(progress)),
+        // The members have read these records on the destination, so the group skips none.
+        Ordering::Greater if has_moved => None,
+        Ordering::Greater => {
+            let is_rewound_by_sync =
+                (facts.is_own_commit || committed > log_end) && !facts.has_members.destination;
+            Some(Difference {
+                has_known_cause: !is_rewound_by_sync && !facts.may_read_copies,
+                ..difference(DifferenceKind::OffsetAhead).at(target..reached)
+            })
+        }
+    }
+}
+
+fn difference_of(kind: DifferenceKind, facts: &OffsetFacts, clusters: BySide<&str>) -> Difference {
     let detail = format!(
-        "committed offset {source_offset} for {name} on {}, but {} on {}",
+        "committed offset {} for {} on {}, but {} on {}",
+        facts.on_source,
+        facts.partition,
         clusters.source,
-        copied.map_or_else(|| "none".to_owned(), |offset| offset.to_string()),
+        facts
+            .on_destination
+            .map_or_else(|| "none".to_owned(), |offset| offset.to_string()),
         clusters.destination
     );
-    let lower_offset = copied.filter(|_| order == Some(Ordering::Less));
-    let may_catch_up = facts.may_read_copies && lower_offset.is_some();
 
-    let mut difference = Difference {
-        progress: lower_offset.map(|reached| Progress { reached, target }),
-        has_known_cause: kind == DifferenceKind::GroupOnStandby && !may_catch_up,
-        ..Difference::of_partition(kind, name, detail)
-    };
+    let mut difference = Difference::of_partition(kind, &facts.partition, detail);
     difference.subject.name = Some(Arc::clone(&facts.group));
-    Some(difference)
+    difference
 }

@@ -12,5 +12,5 @@ mod partitions;
 mod tests;
 
 pub use self::difference::{Comparison, Difference, JobReads, Progress, Reported};
-pub use self::groups::{GroupFacts, GroupPositions, group_differences};
+pub use self::groups::{OffsetFacts, offset_difference};
 pub use self::partitions::{CopyLog, OriginalLog, PartitionFacts, Replicas, partition_differences};

@@ -26,8 +26,10 @@ pub struct Replicas {
 pub struct CopyLog {
     pub start: i64,
     pub end: i64,
-    /// The state topic explains a start above that of the source.
-    pub may_start_late: bool,
+    /// The offset at which `mirror.topics.start` began the copy, or 0.
+    pub configured_start: i64,
+    /// Its process has not caught up with the source since it took the partition.
+    pub has_backlog: bool,
     /// The log may end here although the source ends lower, after the control record of a stop.
     pub adopted_end: i64,
 }
@@ -52,10 +54,9 @@ pub fn partition_differences(facts: &PartitionFacts, clusters: BySide<&str>) -> 
         let cluster = clusters[side];
         if !replicas.has_leader {
             let detail = format!("{name} has no leader on {cluster}");
-            found.push(Difference {
-                has_known_cause: true,
-                ..Difference::of_partition(DifferenceKind::NoLeader, name, detail)
-            });
+            found.push(
+                Difference::of_partition(DifferenceKind::NoLeader, name, detail).with_known_cause(),
+            );
         } else if is_silent[side] {
             let detail = format!("the leader of {name} on {cluster} does not report its offsets");
             found.push(Difference::of_partition(
@@ -112,25 +113,41 @@ fn log_differences(
 
     // A lower start of the copy is no difference: its trims are delayed on purpose.
     let mut found = Vec::new();
-    if copy.start > original.start && !copy.may_start_late {
+    let missing = original.start.max(copy.configured_start)..copy.start;
+    if !missing.is_empty() {
         let detail = format!(
             "{name} starts at offset {} on {destination}, and at {} on {source}",
             copy.start, original.start
         );
-        found.push(difference(DifferenceKind::LogStartsLate, detail));
+        found.push(difference(DifferenceKind::LogStartsLate, detail).at(missing));
     }
 
     // The records of an open transaction are not copied, and no application has read them.
+    let surplus = original.end.max(copy.adopted_end)..copy.end;
     if copy.end < original.last_stable {
         let progress = Progress {
             reached: copy.end,
             target: original.last_stable,
         };
-        found.push(
-            difference(DifferenceKind::LogBehind, ends(original.last_stable)).following(progress),
+        found.push(Difference {
+            // Overlapping transactions keep any copy below the high watermark.
+            has_known_cause: copy.has_backlog && original.last_stable == original.high_watermark,
+            ..difference(DifferenceKind::LogBehind, ends(original.last_stable)).following(progress)
+        });
+    } else if !surplus.is_empty() {
+        found.push(difference(DifferenceKind::LogAhead, ends(original.end)).at(surplus));
+    }
+
+    if original.last_stable < original.high_watermark {
+        let detail = format!(
+            "the transaction begins at offset {} of {name}",
+            original.last_stable
         );
-    } else if copy.end > original.end.max(copy.adopted_end) {
-        found.push(difference(DifferenceKind::LogAhead, ends(original.end)));
+        let progress = Progress {
+            reached: original.last_stable,
+            target: original.last_stable.saturating_add(1),
+        };
+        found.push(difference(DifferenceKind::OpenTransaction, detail).following(progress));
     }
 
     if original.high_watermark < original.end {

@@ -19,7 +19,8 @@ const GRACE: Duration = Duration::from_secs(120);
 const COPY: CopyLog = CopyLog {
     start: 10,
     end: 100,
-    may_start_late: false,
+    configured_start: 0,
+    has_backlog: false,
     adopted_end: -1,
 };
 const ORIGINAL: OriginalLog = OriginalLog {
@@ -55,7 +56,7 @@ fn a_log_differs_unless_a_rule_explains_its_start_and_its_end() {
     };
     let late_start = CopyLog {
         start: 11,
-        may_start_late: true,
+        configured_start: 11,
         ..COPY
     };
     let after_stop = CopyLog {
@@ -74,7 +75,11 @@ fn a_log_differs_unless_a_rule_explains_its_start_and_its_end() {
         (CopyLog { start: 11, ..COPY }, ORIGINAL, Some(LogStartsLate)),
         (late_start, ORIGINAL, None),
         (CopyLog { end: 90, ..COPY }, ORIGINAL, Some(LogBehind)),
-        (CopyLog { end: 90, ..COPY }, open_transaction, None),
+        (
+            CopyLog { end: 90, ..COPY },
+            open_transaction,
+            Some(OpenTransaction),
+        ),
         (CopyLog { end: 101, ..COPY }, ORIGINAL, Some(LogAhead)),
         (after_stop, ORIGINAL, None),
         (COPY, unreplicated, Some(Unreplicated)),
@@ -118,29 +123,54 @@ fn a_partition_needs_a_responding_leader_and_as_many_replicas_in_sync() {
     }
 }
 
+fn offset_facts(on_source: i64, on_destination: Option<i64>) -> OffsetFacts {
+    OffsetFacts {
+        group: "billing".into(),
+        partition: TopicPartition::new("orders", 0),
+        on_source,
+        on_destination,
+        is_own_commit: false,
+        has_members: BySide::default(),
+        may_read_copies: false,
+        source_start: 10,
+        copy: 10..=100,
+    }
+}
+
 fn offsets_of(
     group: &str,
     source: i64,
     destination: Option<i64>,
     has_members: bool,
 ) -> Vec<Difference> {
-    let name = TopicPartition::new("orders", 0);
-    let offsets = BySide {
-        source: Some(source),
-        destination,
-    };
-    let facts = GroupFacts {
-        group: group.into(),
-        offsets: offsets.map(|offset| {
-            offset
-                .map(|offset| (name.clone(), offset))
-                .into_iter()
-                .collect()
-        }),
-        has_members_on_destination: has_members,
-        may_read_copies: false,
-    };
-    group_differences(&facts, &[(name, 10..=100)].into(), CLUSTERS)
+    let mut facts = offset_facts(source, destination);
+    facts.group = group.into();
+    facts.has_members.destination = has_members;
+    Vec::from_iter(offset_difference(&facts, CLUSTERS))
+}
+
+#[test]
+fn a_higher_offset_of_a_client_is_a_skip_at_once_unless_the_whole_group_has_moved() {
+    let cases: [(fn(&mut OffsetFacts), _); 8] = [
+        (|_| {}, Some(60..70)),
+        (
+            |facts| facts.has_members = BySide::from_fn(|_| true),
+            Some(60..70),
+        ),
+        (|facts| facts.source_start = 65, Some(65..70)),
+        (|facts| facts.source_start = 70, None),
+        (|facts| facts.has_members.destination = true, None),
+        (|facts| facts.is_own_commit = true, None),
+        (|facts| facts.on_destination = Some(101), None),
+        (|facts| facts.may_read_copies = true, None),
+    ];
+    for (change, expected) in cases {
+        let mut facts = offset_facts(60, Some(70));
+        change(&mut facts);
+
+        let skip = offset_difference(&facts, CLUSTERS).filter(|one| one.has_known_cause);
+        assert_eq!(skip.and_then(|one| one.offsets), expected, "{facts:?}");
+    }
 }
 
 #[test]
@@ -258,4 +288,25 @@ fn groups_with_members_are_noted_at_once_up_to_the_limit() {
 
     assert_eq!(watch.look_at(&with(groups.collect())), 200);
     assert_eq!(watch.noted.len(), NOTED_OF_KIND);
+}
+
+#[test]
+fn a_busy_log_is_not_late_although_the_looks_are_further_apart_than_its_grace_period() {
+    let mut watch = Watch::default();
+    for end in (100..1_000).step_by(100) {
+        let copy = CopyLog {
+            end: end - 10,
+            ..COPY
+        };
+        let original = OriginalLog {
+            last_stable: end - 5,
+            high_watermark: end - 2,
+            end,
+            ..ORIGINAL
+        };
+
+        let differences = partition_differences(&partition(copy, original), CLUSTERS);
+        assert_eq!(differences.len(), 3);
+        assert_eq!(watch.look_at(&with(differences)), 0);
+    }
 }

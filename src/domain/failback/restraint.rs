@@ -28,10 +28,10 @@ pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
     } = clusters;
     let plural = if records == 1 { "" } else { "s" };
     format!(
-        "{destination} has {records} record{plural} that {source} does not have and that no \
-         failover or operator has permitted to remove, so the topic stays as it is. A producer may \
-         have written to {destination} by mistake or after a switch, or {source} may have lost the \
-         end of its log. To look at the records and permit the repair, run truemirror recover"
+        "{destination} has {records} record{plural} that {source} does not have, and no failover \
+         or operator has approved their removal. A producer may have written to {destination} by \
+         mistake or after a switch, or {source} may have lost the end of its log. To review the \
+         records and approve the repair, run truemirror recover"
     )
 }
 

@@ -116,6 +116,12 @@ impl StoppedPartition {
         Loss::new(records, self.age, reason)
     }
 
+    /// `None` if nobody has read the end of the source's log, where such transactions would be.
+    pub fn known_open_transactions(&self) -> Option<i32> {
+        let is_read = self.source_end_offset.is_some() && self.ending != Ending::Uncopied;
+        (is_read || self.open_transactions > 0).then_some(self.open_transactions)
+    }
+
     /// True if the copy lacks records, or may lack some.
     pub fn falls_short(&self) -> bool {
         self.most_records != Some(0) || self.open_transactions > 0 || self.unconfirmed.is_some()

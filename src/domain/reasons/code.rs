@@ -119,6 +119,12 @@ codes! {
     NotMirrored = "not-mirrored",
     GroupLeftBehind = "group-left-behind",
     OffsetsLeftBehind = "offsets-left-behind",
+    GroupsHidden = "groups-hidden",
+    GroupOnBothClusters = "group-on-both-clusters",
+    OffsetsPending = "offsets-pending",
+    ConfigsRejected = "configs-rejected",
+    InputNotMirrored = "input-not-mirrored",
+    TopicsLeftBehind = "topics-left-behind",
 }
 
 impl Code {

@@ -21,6 +21,9 @@ pub struct Rules {
     pub offsets_differ: bool,
     /// A switch waits for the end of the finding, so it prints no warning.
     pub is_awaited_by_switch: bool,
+    /// A switch cannot complete while the finding lasts, and cannot end it either. So its dry run
+    /// fails, even if the finding may pass by itself.
+    pub stalls_switch: bool,
     /// The regular inspection logs the finding, because no other part of the process does.
     pub is_logged: bool,
     /// The code is the state of a repair. It changes while the difference stays.
@@ -71,8 +74,6 @@ pub enum InFinish {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnPage {
     Ordinary,
-    /// For a mirror without a pair, the page has an entry of its own.
-    OwnEntry,
     /// The copy is slow, and an operator can speed it up.
     SlowFill,
     /// The copy does not end without an operator.
@@ -102,6 +103,7 @@ impl Rules {
         halts_copy: false,
         offsets_differ: false,
         is_awaited_by_switch: false,
+        stalls_switch: false,
         is_logged: false,
         is_of_repair: false,
         ends_by_repair: false,
@@ -158,7 +160,6 @@ impl Code {
             Self::ClusterSilent => Rules {
                 in_finish: InFinish::Blocks,
                 in_failover: InFailover::Omitted,
-                on_page: OnPage::OwnEntry,
                 ..usual
             },
             Self::OtherSourceCluster | Self::PrefixChanged => Rules {
@@ -193,13 +194,8 @@ impl Code {
                 is_logged: true,
                 ..usual
             },
-            Self::WritesAfterStop => Rules {
+            Self::WritesAfterStop | Self::SwitchRuns => Rules {
                 in_finish: InFinish::Blocks,
-                ..usual
-            },
-            Self::SwitchRuns => Rules {
-                in_finish: InFinish::Blocks,
-                on_page: OnPage::OwnEntry,
                 ..usual
             },
 
@@ -243,7 +239,6 @@ impl Code {
             },
             Self::PartitionFailed => Rules {
                 in_finish: InFinish::BlocksPair,
-                on_page: OnPage::OwnEntry,
                 halts_copy: true,
                 ..usual
             },
@@ -285,6 +280,7 @@ impl Code {
 
             // Findings of the comparison of both clusters.
             Self::NoLeader => Rules {
+                stalls_switch: true,
                 is_awaited_by_switch: true,
                 ..usual
             },
@@ -292,17 +288,35 @@ impl Code {
                 loss: LossEffect::Unknown,
                 ..usual
             },
-            Self::GroupOnStandby => Rules {
+            Self::GroupOnStandby | Self::OffsetsPending => Rules {
+                stalls_switch: true,
                 is_awaited_by_switch: true,
                 offsets_differ: true,
                 ..usual
             },
             Self::OffsetsDiffer => Rules {
+                is_awaited_by_switch: true,
                 in_failover: InFailover::Warns,
                 offsets_differ: true,
                 ..usual
             },
-            Self::LogDiffers | Self::SettingsDiffer | Self::SyncFailed => Rules {
+            Self::GroupsHidden => Rules {
+                in_check: InCheck::NoRow,
+                offsets_differ: true,
+                is_logged: true,
+                ..usual
+            },
+            Self::NotChecked => Rules {
+                stalls_switch: true,
+                ..usual
+            },
+            Self::SyncFailed => Rules {
+                in_failover: InFailover::Warns,
+                stalls_switch: true,
+                ..usual
+            },
+            Self::LogDiffers | Self::SettingsDiffer | Self::InputNotMirrored => Rules {
+                is_awaited_by_switch: true,
                 in_failover: InFailover::Warns,
                 ..usual
             },
@@ -373,7 +387,9 @@ impl Code {
             | Self::TopicStopped
             | Self::BrokerIdBusy
             | Self::Shortfall
-            | Self::NotChecked
+            | Self::GroupOnBothClusters
+            | Self::ConfigsRejected
+            | Self::TopicsLeftBehind
             | Self::FenceRemoved
             | Self::RecordsExpired
             | Self::RetentionRaised

@@ -134,6 +134,7 @@ impl Draft<'_> {
                 NoteKind::Returned,
                 // An older version leaves this note at a start. A switch sets it after its stop.
                 NoteKind::Switched,
+                NoteKind::UnreadEndsAccepted,
             ]
         } else {
             &[
@@ -146,6 +147,7 @@ impl Draft<'_> {
                 NoteKind::FailoverTime,
                 NoteKind::ConfigMismatches,
                 NoteKind::Switched,
+                NoteKind::UnreadEndsAccepted,
             ]
         };
 

@@ -24,12 +24,12 @@ impl Draft<'_> {
         is_current
     }
 
-    /// Ends the watch of a topic if it has an alarm.
+    /// Dismisses the late writes that the watch of a topic has counted. The watch continues.
     #[doc(hidden)]
     pub fn acknowledge_late_writes(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             if new.late_writes().is_some() {
-                new.source_watch = new.source_watch.as_ref().map(SourceWatch::ended);
+                new.source_watch = new.source_watch.as_ref().map(SourceWatch::acknowledged);
             }
         });
     }

@@ -11,18 +11,31 @@ pub enum DifferenceKind {
     LeaderSilent,
     /// The source's high watermark is below records that its leader has acknowledged.
     Unreplicated,
+    /// An open transaction holds back the source's last stable offset.
+    OpenTransaction,
     LogStartsLate,
     LogBehind,
     LogAhead,
     ReplicasOutOfSync,
     /// A group cannot get its offsets, because it has members on the destination.
     GroupOnStandby,
+    /// A group has members on both clusters for the same topic.
+    GroupOnBoth,
     OffsetMissing,
     OffsetAhead,
     OffsetBehind,
     Config,
     Acl,
     JobFailed,
+    /// The source does not let truemirror describe all selected groups.
+    GroupsHidden,
+    /// The destination would not accept the config changes that end a switch.
+    FinalConfigs,
+    /// A synced group also reads a topic that is not mirrored. The subject's name is that topic.
+    UnmirroredInput,
+    /// truemirror cannot prepare a topic, and keeps trying. The subject's name is that topic, and
+    /// the detail is the reason in its stored form.
+    TopicFailed,
 }
 
 /// The read that shows a difference.
@@ -30,6 +43,7 @@ pub enum DifferenceKind {
 pub enum Area {
     Partitions,
     Groups,
+    /// Facts that only the mirror's own processes can read.
     Jobs,
 }
 
@@ -39,14 +53,23 @@ impl DifferenceKind {
             Self::NoLeader
             | Self::LeaderSilent
             | Self::Unreplicated
+            | Self::OpenTransaction
             | Self::LogStartsLate
             | Self::LogBehind
             | Self::LogAhead
             | Self::ReplicasOutOfSync => Area::Partitions,
-            Self::GroupOnStandby | Self::OffsetMissing | Self::OffsetAhead | Self::OffsetBehind => {
-                Area::Groups
-            }
-            Self::Config | Self::Acl | Self::JobFailed => Area::Jobs,
+            Self::GroupOnStandby
+            | Self::GroupOnBoth
+            | Self::OffsetMissing
+            | Self::OffsetAhead
+            | Self::OffsetBehind => Area::Groups,
+            Self::Config
+            | Self::Acl
+            | Self::JobFailed
+            | Self::GroupsHidden
+            | Self::FinalConfigs
+            | Self::UnmirroredInput
+            | Self::TopicFailed => Area::Jobs,
         }
     }
 }

@@ -100,6 +100,9 @@ pub enum Note {
     /// A rescue that began before its repair was approved. The key has the name of the rescue
     /// topic.
     EarlyRescue(EarlyRescue),
+    /// An operator has accepted that `finish` cannot read the topic's end offsets on the old
+    /// cluster.
+    UnreadEndsAccepted,
 }
 
 impl Note {
@@ -129,6 +132,7 @@ impl Note {
             Self::OtherStateTopic(_) => NoteKind::OtherStateTopic,
             Self::Differences(_) => NoteKind::Differences,
             Self::Switched => NoteKind::Switched,
+            Self::UnreadEndsAccepted => NoteKind::UnreadEndsAccepted,
             Self::Finished(_) => NoteKind::Finished,
             Self::MirrorFinished => NoteKind::MirrorFinished,
             Self::FailoverOffsets(_) => NoteKind::FailoverOffsets,
@@ -292,6 +296,7 @@ pub enum NoteKind {
     ConfigMismatches,
     FailoverTime,
     EarlyRescue,
+    UnreadEndsAccepted,
 }
 
 impl NoteKind {

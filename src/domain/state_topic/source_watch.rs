@@ -129,6 +129,16 @@ impl SourceWatch {
         .collect()
     }
 
+    /// This watch without the records that it has counted so far.
+    pub(crate) fn acknowledged(&self) -> Self {
+        let ends = self.partitions.iter().map(|watched| watched.end);
+        Self {
+            partitions: ends.map(WatchedPartition::at).collect(),
+            producers: Vec::new(),
+            ..*self
+        }
+    }
+
     /// This watch after its end.
     #[doc(hidden)]
     pub fn ended(&self) -> Self {

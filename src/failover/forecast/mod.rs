@@ -76,7 +76,9 @@ impl Forecaster {
         self.lister.selector.catch_up(&context.source).await;
         let states = self.partitions(self.lister.selected_topics(&metadata.source));
         let partitions: Vec<_> = states.keys().cloned().collect();
-        let copies = read_copies(&context.destination, &partitions, RESPONSE_TIMEOUT).await;
+        let copies = read_copies(&context.destination, &partitions, RESPONSE_TIMEOUT)
+            .await
+            .into_known();
 
         (forecast.partitions, forecast.groups) = tokio::join!(
             self.losses(&partitions, &copies, &metadata.destination),
@@ -139,7 +141,9 @@ impl Forecaster {
         destination_listing: &Metadata,
     ) -> BTreeMap<TopicPartition, Uncopied> {
         let context = &self.lister.context;
-        let originals = read_originals(&context.source, partitions, RESPONSE_TIMEOUT).await;
+        let originals = read_originals(&context.source, partitions, RESPONSE_TIMEOUT)
+            .await
+            .into_known();
         count_missing(
             context,
             destination_listing,

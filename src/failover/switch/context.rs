@@ -10,6 +10,7 @@ use truemirror_config::{NameFilter, NamePatterns};
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
+use truemirror_readiness::Inspector;
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::groups::{SwitchRounds, late_groups};
 use truemirror_sync::jobs::RoundError;
@@ -30,6 +31,7 @@ pub struct Switcher {
     pub groups: Option<SwitchRounds>,
     pub group_filter: NameFilter,
     pub fence: WriteFence,
+    pub inspector: Arc<Inspector>,
 }
 
 impl Switcher {
@@ -71,6 +73,22 @@ impl Switcher {
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
         groups.copy(topics).await.map_err(event_of)
+    }
+
+    /// Applies the rules of `status` to fresh offsets of all groups, so that none skips a record.
+    pub(super) async fn check_groups(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+        match self
+            .inspector
+            .look_before_stop(topics, self.context().request_timeout)
+            .await
+        {
+            None => Ok(()),
+            Some(finding) if finding.is_obstacle() => Err(Event::Obstacle(format!(
+                "{}\nto do: {}",
+                finding.text, finding.remedy
+            ))),
+            Some(finding) => Err(Event::Waiting(finding.text.replace('\n', ": "))),
+        }
     }
 
     /// Copies the offsets that the groups of the selected topics have in topics that moved earlier.

@@ -1,6 +1,7 @@
 //! Tries the last step of a switch first: sends its final config changes with `validate_only`. Must
 //! not change a config.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +34,8 @@ impl Switcher {
         let mut last_error = "no response".to_owned();
         let attempts = async {
             loop {
-                match self.find_config_blocker(topics).await {
-                    Ok(blocker) => return blocker,
+                match self.find_config_blockers(topics).await {
+                    Ok(blockers) => return blockers.into_values().next(),
                     Err(error) => last_error = chain(&*error).to_string(),
                 }
                 sleep(RETRY_PAUSE).await;
@@ -58,11 +59,11 @@ impl Switcher {
         blocker.map_or(Ok(()), |reason| Err(Event::Obstacle(reason)))
     }
 
-    /// An error is worth another attempt.
-    async fn find_config_blocker(
+    /// By topic: why its switch would be aborted. An error is worth another attempt.
+    pub(super) async fn find_config_blockers(
         &self,
         topics: &[Arc<str>],
-    ) -> Result<Option<String>, Box<dyn Error + Send + Sync>> {
+    ) -> Result<BTreeMap<Arc<str>, String>, Box<dyn Error + Send + Sync>> {
         let context = self.context();
         let requests = FinalChanges {
             connection: context.destination.any(Lane::Control).await?,
@@ -73,6 +74,7 @@ impl Switcher {
             .plan(&context.states, &context.mirror, topics.to_vec(), exclude)
             .await?;
 
+        let mut blockers = BTreeMap::new();
         for (topic, outcome) in requests.validate(&plans).await? {
             let rejections = match outcome {
                 Ok(rejections) => rejections,
@@ -81,7 +83,8 @@ impl Switcher {
                     continue;
                 }
                 Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                    return Ok(Some(self.missing_permission(&topic)));
+                    blockers.insert(Arc::clone(&topic), self.missing_permission(&topic));
+                    continue;
                 }
                 Err(error) => return Err(error.into()),
             };
@@ -89,10 +92,13 @@ impl Switcher {
                 .get(&topic)
                 .and_then(|plan| plan.harmful_rejection(&rejections))
             {
-                return Ok(Some(self.harmful_rejection(&topic, &mismatch)));
+                blockers.insert(
+                    Arc::clone(&topic),
+                    self.harmful_rejection(&topic, &mismatch),
+                );
             }
         }
-        Ok(None)
+        Ok(blockers)
     }
 
     fn missing_permission(&self, topic: &str) -> String {

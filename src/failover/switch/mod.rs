@@ -2,6 +2,7 @@
 //! state topic. Must not begin a switch: the listener does.
 
 mod active_clients;
+mod config_watch;
 mod context;
 mod dry_run;
 mod ends;

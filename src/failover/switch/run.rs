@@ -272,6 +272,10 @@ impl<'s> SwitchRun<'s> {
             return event;
         }
 
+        if let Err(event) = switcher.check_groups(topics).await {
+            return event;
+        }
+
         match switcher.carry_late_offsets(&self.switch.options).await {
             Ok(warnings) => {
                 self.last_warnings.extend(warnings);

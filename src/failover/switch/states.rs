@@ -45,7 +45,7 @@ pub(super) fn check_partition(
 ) -> Result<CopyState, Event> {
     if value.state == PartitionState::Failed {
         let reason = value.error_message.as_deref();
-        let reason = reason.unwrap_or("the reason is unknown");
+        let reason = reason_text::reword(reason.unwrap_or("the reason is unknown"));
         return Err(Event::Obstacle(format!("{partition} is FAILED: {reason}")));
     }
 

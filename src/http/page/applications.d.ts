@@ -8,8 +8,8 @@ type Group = { name: string; members: Record<string, { client_id: string; host: 
 type Applications = { mirror: string; topics: MirroredTopic[]; groups: Group[]; sets: string[][]; errors: string[] };
 
 type TopicPartition = Partition & { topic: string };
-/** `partitions` has those that the processes of this site report. */
-type TopicRow = { id: string; mirror: string; name: string; topic?: MirroredTopic; set: string[]; partitions: TopicPartition[] };
+/** `partitions` has those that the processes of this site report. `otherSite` is set if the other site of a pair mirrors the topic. */
+type TopicRow = { id: string; mirror: string; name: string; topic?: MirroredTopic; set: string[]; partitions: TopicPartition[]; otherSite?: { name: string; isReady: boolean } };
 /** The heading, the class and the content of the cells. */
 type Column<Row> = [string, string, (row: Row) => unknown];
 type Lag = { records: number };

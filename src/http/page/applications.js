@@ -1,7 +1,7 @@
 // The tables of topics and of groups, each with its cluster. Must not ask for data.
 
 /* exported groupTable, topicRows, topicTable */
-/* global STATES, count, element, groupsOf, isKnown, lagInWords, lagOf, listInWords, plural, reasonLines, statesInWords, table */
+/* global STATES, count, element, groupsOf, isInterrupted, isKnown, lagInWords, lagOf, listInWords, plural, reasonLines, statesInWords, table */
 
 /** @template Row @param {Column<Row>[]} columns @param {Row} row */
 const tableRow = (columns, row) => element("tr", {}, columns.map(([name, kind, cell]) => element("td", { class: kind, "data-label": name }, cell(row))));
@@ -18,8 +18,8 @@ function limitedTable(columns, rows, limit, linesOf = (row) => tableRow(columns,
   ];
 }
 
-/** One row for each topic, with topics that are not well first. @param {Applications[]} applications @param {TopicPartition[]} partitions */
-function topicRows(applications, partitions) {
+/** One row for each topic, with topics that are not well first. @param {Applications[]} applications @param {TopicPartition[]} partitions @param {Verdict[]} verdicts */
+function topicRows(applications, partitions, verdicts) {
   /** @type {Map<string, TopicRow>} */
   const rows = new Map();
   const rowOf = (/** @type {string} */ mirror, /** @type {string} */ name) => {
@@ -34,6 +34,15 @@ function topicRows(applications, partitions) {
     for (const set of sets) for (const name of set) rowOf(mirror, name).set = set;
   }
   for (const same of groupsOf(partitions, ({ mirror, topic }) => [mirror, topic])) rowOf(same[0].mirror, same[0].topic).partitions = same;
+
+  for (const verdict of verdicts.filter((one) => !one.is_local)) {
+    const blocking = verdict.findings.filter(({ severity }) => severity === "obstacle" || severity === "wait");
+    const unready = new Set(blocking.flatMap(({ topics }) => topics));
+    for (const name of [...(verdict.topics ?? []), ...unready]) {
+      const row = rows.get(`${verdict.pair}/${name}`);
+      if (row) row.otherSite = { name: verdict.destination.name, isReady: !unready.has(name) && !isInterrupted(verdict) };
+    }
+  }
 
   // Healthy topics keep the order of their names, so that a row does not move under the pointer.
   const order = Object.keys(STATES);
@@ -50,7 +59,11 @@ const partitionIndexes = ({ topic }) => [...new Set(Object.values(topic?.end_off
 /** @param {TopicRow} row */
 function copyInWords(row) {
   if (row.topic?.is_finished) return "finished";
-  if (row.topic?.active && !isCopiedHere(row)) return row.partitions.length ? "moved, no longer mirrored" : "not mirrored by this site";
+  if (row.otherSite && !isCopiedHere(row)) {
+    const { name, isReady } = row.otherSite;
+    return isReady ? `mirrored to ${name}` : element("span", { class: "word late" }, `not ready on ${name}`);
+  }
+  if (row.topic?.active && !isCopiedHere(row)) return row.partitions.length ? "moved, no longer mirrored" : "not mirrored";
 
   const worst = Object.keys(STATES).find((state) => row.partitions.some((one) => one.state === state));
   return element("span", { class: `word ${worst}` }, statesInWords(row.partitions));
@@ -97,7 +110,7 @@ function membersInWords({ members }) {
 }
 
 /** @param {Group} group */
-const readsOldCluster = ({ topics }) => topics.some(({ active, reads_on }) => active !== reads_on);
+const readsOldCluster = ({ topics }) => topics.some(({ active, reads_on }) => reads_on && active !== reads_on);
 
 /** Groups that have not moved with a topic come first. @param {Applications[]} applications @param {(mirror: string, topic: string) => boolean} isWanted @param {number} limit */
 function groupTable(applications, isWanted, limit) {
@@ -115,8 +128,8 @@ function groupTable(applications, isWanted, limit) {
     ["Topic", "list", ({ name }) => name],
     ["Active cluster", "name", ({ active }) => active ?? "not mirrored"],
     ["Consumes from", "name", ({ active, reads_on }) => reads_on && element("span", { class: active === reads_on ? null : "word late" }, reads_on)],
-    ["Lag", "figure", ({ active, lag }) => active && count(lag)],
-    ["Offsets on the other cluster", "name", ({ active, behind }) => active && (behind ? `${count(behind)} behind` : isKnown(behind) ? "in sync" : missing)],
+    ["Lag", "figure", ({ reads_on, lag }) => reads_on && count(lag)],
+    ["Offsets on the other cluster", "name", ({ reads_on, behind }) => reads_on && (behind ? `${count(behind)} behind` : isKnown(behind) ? "in sync" : missing)],
     ["Members", "list", ({ group }) => membersInWords(group)],
   ];
   return [

@@ -1,7 +1,7 @@
 // Draws the clusters of each mirror or pair, with the throughput, the age of the consumer offsets and a link to the other site. Must not ask for data.
 
 /* exported otherPages, pictures */
-/* global areFinished, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
+/* global areFinished, duration, element, flowOf, groupsOf, hasFinding, hasOldCommits, hasUnsyncedGroups, isInterrupted, isKnown, leads, listInWords, nameOf, plural */
 
 /** @param {Cluster} cluster @param {Verdict[]} both @param {boolean} hasConflict */
 function clusterBox(cluster, both, hasConflict) {
@@ -43,6 +43,8 @@ function commitAgeInWords(verdict) {
   const commits = `Consumer offsets on ${standby}`;
 
   if (verdict.has_offsets_left_behind) return `Consumer offsets differ on ${standby} for groups that have not moved with their topics.`;
+  if (hasUnsyncedGroups(verdict)) return `${commits} are out of sync for some groups.`;
+  if (hasFinding(verdict, "first-copy")) return `${commits} may be behind until the initial sync completes.`;
   if (isKnown(age) && age > 0) return `${commits} are up to ${duration(age)} behind.`;
   // An age of 0 is the result of the last round, which says nothing about the time since an outage.
   if (isKnown(age) && !isInterrupted(verdict)) return `${commits} are in sync.`;

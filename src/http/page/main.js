@@ -67,8 +67,8 @@ function render() {
   show(at("headline"), headline(all, status, verdicts));
   const server = serverOf(status);
   show(at("notes"), notes(all, server), standingFences(status, all, server), otherPages(verdicts));
-  const unreported = all.filter((one) => !isInFinding(verdicts, "partition-failed", one));
-  show(at("to-do"), toDo(unreported, obstacles, remedies, server) ?? element("p", { class: "quiet" }, isLoading ? LOADING : "No action needed."));
+  const unreported = all.filter((one) => one.state === "FAILED" && !isExplained(verdicts, one));
+  show(at("to-do"), toDo(unreported, obstacles, remedies, server) ?? element("p", { class: "quiet" }, isLoading ? LOADING : "No action needed."), noteList(verdicts, server));
 
   const hasNoCopy = standsBy(status, all);
   for (const part of document.querySelectorAll("[data-of-copy]")) part.hidden = hasNoCopy;
@@ -85,7 +85,7 @@ function render() {
   show(at("map"), shown.length ? map(shown, plan, choices.partition) : null);
   const selected = all.find((one) => one.id === choices.partition);
   show(at("selected"), selected ? details(selected, status, remedies, now) : null);
-  const topics = topicRows(applications, all).filter((row) => isWanted(row.mirror, row.name));
+  const topics = topicRows(applications, all, verdicts).filter((row) => isWanted(row.mirror, row.name));
   show(at("partitions"), choices.state && !hasNoCopy ? table(shown, listed, server) : topicTable(topics, choices.open, listed, server));
   show(at("groups"), groupTable(applications, isWanted, listed));
   show(at("transactions"), transactions(wanted, now, server));

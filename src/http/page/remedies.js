@@ -40,9 +40,10 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     isKnown(cluster.last_contact_seconds) ? `has not responded for ${duration(cluster.last_contact_seconds)}` : "has not responded yet";
   const { destination, group } = status;
   if (status.state_topic_error) add(status.state_topic_error, "fix the cause now, before you need a failover. Test the topic: `truemirror check`", true);
-  // The verdicts of a pair have a finding for a silent cluster, with the same remedy at both sites.
-  const isSilentInPair = (verdict, side) => Boolean(verdict?.pair) && verdict.is_local && verdict[side].answers === false;
-  if (!answers(destination) && !verdicts.some((one) => isSilentInPair(one, "destination"))) {
+  // Either verdict of a pair can have the finding about a silent cluster.
+  const hasSilenceFinding = (verdict, side) =>
+    verdict?.is_local && verdict[side].answers === false && [verdict.mirror, verdict.pair].some((mirror) => isInFinding(verdicts, "cluster-silent", { mirror }));
+  if (!answers(destination) && !verdicts.some((one) => hasSilenceFinding(one, "destination"))) {
     add(
       `This process is not mirroring: ${status.mirrors[0]?.names.destination ?? "the destination"} (${serversInWords(destination)}) ${silence(destination)}${error(destination)}.`,
       "mirroring resumes when the cluster is reachable. Test the brokers and the network: `truemirror check`",
@@ -55,7 +56,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     const isStopped = own.length > 0 && own.every((one) => one.state === "STOPPED");
     const verdict = verdicts.find((one) => one.mirror === mirror.name);
     // After a failover only a pair still needs the old source, as its standby.
-    const needsSource = !isStopped && !verdict?.is_finished && !isSilentInPair(verdict, "source");
+    const needsSource = !isStopped && !verdict?.is_finished && !hasSilenceFinding(verdict, "source");
     const subject = names.site ? `truemirror at ${names.site}` : names.title;
     const isAlive = sharesOf(mirror, status.peers).some((share) => share.source_reachable);
     if (needsSource && !answers(mirror.source) && isAlive) {
@@ -79,15 +80,15 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
       if (isInFinding(verdicts, "writes-after-stop", { mirror: mirror.name, topic })) continue;
       add(
         `${subject}, topic ${topic}: ${reason}. truemirror does not mirror them.`,
-        `move the producers to ${names.destination}. If ${names.source} is still in use intentionally, acknowledge this: \`truemirror recover\``,
+        `move the producers to ${names.destination}. If these records are not needed, dismiss them: \`truemirror recover\``,
         true,
         { mirror: mirror.name, topics: [topic] },
       );
     }
     // FAILED partitions say the same as their topic.
     const failed = new Set(topicsOf(partitions.filter((one) => one.mirror === mirror.name && one.state === "FAILED")));
-    const errors = mirror.topic_errors.filter(({ topic }) => !failed.has(topic));
-    const reasonOf = (error) => sharedReason({ ...error, mirror: mirror.name });
+    const errors = mirror.topic_errors.filter(({ topic }) => !failed.has(topic) && !isExplained(verdicts, { mirror: mirror.name, topic }));
+    const reasonOf = (error) => sharedReason({ ...error, reason: reworded(error.reason), mirror: mirror.name });
     for (const same of groupsOf(errors, reasonOf)) {
       const topics = topicsOf(same);
       const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;
@@ -104,7 +105,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     if (mirror.switch && !hasSwitchFinding) add(`${subject}: ${mirror.switch}`, `wait for it to complete before you start clients on ${names.destination}`);
     if (mirror.write_fence && !hasMovedTopics(mirror, partitions)) add(`${subject}: ${mirror.write_fence}`, `remove the fence if producers need to write to ${names.source} now`);
     for (const { name: job, last_error } of jobsOf(mirror, status.peers)) {
-      if (last_error) add(`${subject}, ${job}: ${last_error}`, "fix the reported cause. Records are still being mirrored");
+      if (last_error && !verdict) add(`${subject}, ${job}: ${last_error}`, "fix the reported cause. Records are still being mirrored");
     }
   }
   for (const peer of status.peers.filter((one) => one.error)) {
@@ -128,7 +129,8 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
       "start it again. If you removed it intentionally, this message clears after six hours",
     );
   }
-  const late = partitions.filter(isLate);
+  const hasLagFinding = (one) => ["first-copy", "log-differs"].some((code) => isInFinding(verdicts, code, one));
+  const late = partitions.filter((one) => isLate(one) && !hasLagFinding(one));
   if (late.length) {
     add(
       `${plural(late.length, "partition")} lag${late.length === 1 ? "s" : ""} by more than ${LAG_SECONDS} s.`,
@@ -137,7 +139,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
   }
   for (const one of partitions) {
     const open = one.open_transaction;
-    if (!isOverdue(one, now)) continue;
+    if (!isOverdue(one, now) || isInFinding(verdicts, "log-differs", one)) continue;
     add(
       `${one.topic}-${one.partition}, ${transactionInWords(open, now)}: ${one.reason ?? ""}`,
       "make sure that the producer is dead, then run the command in the reason",

@@ -69,6 +69,13 @@ function obstacle({ words, remedy, plainRemedy, isBad, about }, server) {
   );
 }
 
+/** The findings that need no action, folded. */
+function noteList(verdicts, server) {
+  const all = verdicts.flatMap(({ findings }) => findings.filter(({ severity }) => severity === "note"));
+  const entry = ({ text, remedy }) => element("li", {}, [text, remedy].map((words) => element("p", { class: "reason" }, withCommands(words, { server }))));
+  return all.length ? element("details", {}, element("summary", {}, plural(all.length, "note")), element("ul", { class: "entries" }, all.map(entry))) : null;
+}
+
 /** The values for commands about some partitions of a mirror. */
 const scopeOf = (partitions, server) => ({ mirror: partitions[0].mirror, topics: topicsOf(partitions), server });
 
@@ -204,15 +211,15 @@ function headingOf(one) {
 const byReason = (partitions) => groupsOf(partitions, (one) => [one.mirror, one.state, shapeOf(headingOf(one))]);
 
 /** The line of a table for partitions with the same reason. */
-function reasonLine(same, words, colspan, server) {
-  const whose = same.some((one) => headingOf(one) !== headingOf(same[0])) ? `${whoseReason(same)}: ` : "";
+function reasonLine(same, words, colspan, server, subject = "") {
+  const whose = same.some((one) => headingOf(one) !== headingOf(same[0])) ? `${whoseReason(same)}: ` : subject;
   return element("tr", {}, element("th", { class: "reason", colspan, scope: "rowgroup" }, whose, withCommands(words, scopeOf(same, server))));
 }
 
-/** The lines below the row of a topic that say why its partitions wait. */
+/** The lines below the row of a topic that say why its partitions wait. Each names the topic, or it would look like the heading of the next row. */
 function reasonLines(partitions, colspan, server) {
-  const waiting = partitions.filter((one) => one.state !== "STOPPED" && headingOf(one));
-  return byReason(waiting).map((same) => reasonLine(same, headingOf(same[0]), colspan, server));
+  const waiting = partitions.filter((one) => one.state !== "STOPPED" && headingOf(one) && headingOf(one) !== SEE_TO_DO);
+  return byReason(waiting).map((same) => reasonLine(same, headingOf(same[0]), colspan, server, `${same[0].topic}: `));
 }
 
 /** The columns are those of `truemirror describe`. Partitions with the same reason stand together, below this reason. */

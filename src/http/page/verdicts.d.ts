@@ -9,6 +9,7 @@ type Verdict = {
   is_local: boolean;
   source: Cluster;
   destination: Cluster;
+  topics?: string[];
   lag: number | null;
   loss: { text: string; least_records: number } | null;
   commit_age_seconds: number | null;
@@ -28,7 +29,7 @@ type Partition = { mirror: string; state: string };
 /** The state of one direction. `tone` is the class of its colour. */
 type Flow = { tone: "good" | "warn" | "still" | "bad" | "broken" | "unsure"; word: string };
 
-declare const CODES: { ownEntries: string[] };
+declare const CODES: { leftOut: string[]; offsetsDiffer: string[] };
 declare const LAG_SECONDS: number;
 declare const STATES: Record<string, string>;
 declare function count(number: number | null): string;

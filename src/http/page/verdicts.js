@@ -1,6 +1,6 @@
 // Reads the verdicts on readiness: the names of the clusters, the direction that copies, and its state. Must not touch the document.
 
-/* exported areFinished, findingsOf, flowOf, hasOldCommits, isInFinding, lacksCommitAge, leads, namesOf, withRates */
+/* exported areFinished, findingsOf, flowOf, hasOldCommits, hasUnsyncedGroups, isExplained, isInFinding, lacksCommitAge, leads, namesOf, withRates */
 /* global CODES, LAG_SECONDS, STATES, count, countStates, isKnown, isLate, isSlowFill, isUnderRepair, quoted */
 
 /** True if this mirror should copy now. A pair has no direction before its first topic. @param {Verdict} verdict */
@@ -98,14 +98,26 @@ function flowOf(verdict, partitions) {
   return byState.MIRRORING ? { tone: "good", word: "mirroring" } : { tone: "unsure", word: "no topics" };
 }
 
-/** The page lists the failed jobs of its own site itself. @param {Verdict} verdict @param {Finding} finding */
-const hasOwnEntry = ({ pair, is_local: isLocal }, { code }) => (isLocal && code === "sync-failed") || (!pair && CODES.ownEntries.includes(code));
-
-/** True if a finding replaces an own entry. @param {Verdict[]} verdicts @param {string} code @param {Subject} subject */
-function isInFinding(verdicts, code, { mirror, topic }) {
-  const findings = verdicts.find((one) => one.mirror === mirror && (one.pair || !CODES.ownEntries.includes(code)))?.findings ?? [];
-  return findings.some((one) => one.code === code && (!topic || one.topics.includes(topic)));
+/** @param {Verdict[]} verdicts @param {Subject} subject */
+function findingsAbout(verdicts, { mirror, topic }) {
+  const findings = verdicts.find((one) => one.mirror === mirror)?.findings ?? [];
+  return findings.filter((one) => !topic || one.topics.includes(topic));
 }
+
+/** The page makes an entry of its own only for a cause that has no finding. @param {Verdict[]} verdicts @param {string} code @param {Subject} subject */
+const isInFinding = (verdicts, code, subject) => findingsAbout(verdicts, subject).some((one) => one.code === code);
+
+/** True if a finding says why a topic is not being mirrored. @param {Verdict[]} verdicts @param {Subject} subject */
+const isExplained = (verdicts, subject) =>
+  findingsAbout(verdicts, subject).some(({ code, severity }) => severity === "obstacle" || CODES.leftOut.includes(code)) ||
+  ["other-source-cluster", "prefix-changed"].some((code) => isInFinding(verdicts, code, { mirror: subject.mirror }));
+
+/** Like `status`, the page leaves out an initial sync that only waits for a repair. @param {Verdict} verdict @param {Finding} finding */
+const followsFromFailure = (verdict, { code, topics }) =>
+  code === "first-copy" && topics.every((topic) => isInFinding([verdict], "partition-failed", { mirror: verdict.mirror, topic }));
+
+/** True if a finding says that some groups are not in sync, whatever the age of the last sync. @param {Verdict} verdict */
+const hasUnsyncedGroups = ({ findings }) => findings.some(({ code }) => CODES.offsetsDiffer.includes(code));
 
 /** A pause and a repair are obstacles to a switch, but no faults. A forgotten producer is the reverse. @param {Verdict} verdict @param {Finding} finding */
 function isFault(verdict, { code, severity }) {
@@ -120,6 +132,6 @@ function isFault(verdict, { code, severity }) {
 const findingsOf = (verdicts) =>
   verdicts.flatMap((verdict) =>
     verdict.findings
-      .filter((finding) => finding.severity !== "note" && !hasOwnEntry(verdict, finding))
+      .filter((finding) => finding.severity !== "note" && !followsFromFailure(verdict, finding))
       .map((finding) => ({ words: finding.text, plainRemedy: finding.remedy, isBad: isFault(verdict, finding), about: {} })),
   );

@@ -9,9 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use truemirror_config::Scope;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::BrokerId;
+use truemirror_wire::error_code::ErrorCode;
 
+use crate::admin::describe_groups;
 use crate::cluster::coordinators::{CONSUMER_OFFSETS, read_coordinators};
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::offsets::{
@@ -65,7 +68,12 @@ impl GroupListing {
         // After an error the listing is incomplete anyway, and a dead cluster gets no second wait.
         let mut coverage = Ok(());
         if responses.iter().all(Result::is_ok) {
-            let witnesses = witnesses(cluster, &responses, known);
+            let groups = responses
+                .iter()
+                .flatten()
+                .flat_map(|groups| &groups.offsets);
+            let listed = groups.map(|(group, _)| group).collect();
+            let witnesses = witnesses(cluster, &listed, known);
             coverage = check_coverage(cluster, &brokers, &witnesses, timeout).await;
         }
         Self {
@@ -122,22 +130,36 @@ pub async fn groups_with_members(
     Ok(active)
 }
 
+/// Those of `scopes` in which truemirror may not describe all groups. ListGroups leaves such groups
+/// out without an error.
+#[truemirror_host::boxed]
+pub async fn hidden_scopes(
+    cluster: &Cluster,
+    mut scopes: Vec<Scope>,
+    timeout: Duration,
+) -> Result<Vec<Scope>, GroupCallError> {
+    // Any broker checks the permission, even if it does not coordinate the group.
+    let connection = cluster.any(Lane::Control).await?;
+    let names: Vec<Arc<str>> = scopes.iter().map(|scope| scope.example().into()).collect();
+    let mut denied = describe_groups(&connection, &names, timeout).await?;
+    denied.retain(|group| ErrorCode(group.error_code) == ErrorCode::GROUP_AUTHORIZATION_FAILED);
+
+    let denied: BTreeSet<&str> = denied.iter().map(|group| group.group_id.as_str()).collect();
+    scopes.retain(|scope| denied.contains(scope.example().as_str()));
+    Ok(scopes)
+}
+
 /// The group ids whose coordinators show whether a listing is complete. There are none unless the
 /// cluster has had a group, because FindCoordinator would create `__consumer_offsets`.
-fn witnesses(
+pub fn witnesses(
     cluster: &Cluster,
-    responses: &[Result<BrokerGroups, GroupCallError>],
+    listed: &BTreeSet<&Arc<str>>,
     known: &BTreeSet<Arc<str>>,
 ) -> Vec<Arc<str>> {
     if cluster.lists_consumer_offsets() {
         return Vec::new();
     }
 
-    let groups = responses
-        .iter()
-        .flatten()
-        .flat_map(|groups| &groups.offsets);
-    let listed: BTreeSet<_> = groups.map(|(group, _)| group).collect();
     let mut witnesses: Vec<_> = known
         .iter()
         .filter(|group| !listed.contains(group))
@@ -165,7 +187,8 @@ fn probes() -> impl Iterator<Item = Arc<str>> {
 }
 
 /// Checks that each coordinator of the cluster is among the `asked` brokers.
-pub(super) async fn check_coverage(
+#[truemirror_host::boxed]
+pub async fn check_coverage(
     cluster: &Cluster,
     asked: &[BrokerId],
     witnesses: &[Arc<str>],

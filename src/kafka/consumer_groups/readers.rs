@@ -12,7 +12,6 @@ use futures::future::join_all;
 use kafka_protocol::messages::ConsumerGroupDescribeRequest;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::names::abridged;
 use truemirror_domain::types::BrokerId;
@@ -28,7 +27,7 @@ use crate::consumer_groups::listing::{IncompleteListing, check_coverage};
 use crate::consumer_groups::offsets::{GroupCallError, list_groups, read_offsets};
 use crate::consumer_groups::share_lanes::read_share_offsets;
 use crate::consumer_groups::share_offsets::knows_share_groups;
-use crate::network::connection::{Connection, RequestError};
+use crate::network::connection::Connection;
 
 /// For each topic that groups read, one of these groups.
 pub type Readers = BTreeMap<Arc<str>, Arc<str>>;
@@ -41,8 +40,11 @@ const NAMED_MEMBERS: usize = 3;
 pub struct ActiveGroup {
     /// Empty for a share group or a streams group.
     pub members: Vec<Member>,
-    assigned: BTreeSet<Arc<str>>,
-    committed: BTreeSet<Arc<str>>,
+    pub assigned: BTreeSet<Arc<str>>,
+    pub committed: BTreeSet<Arc<str>>,
+    /// The broker's error for this group, which may then read further topics. Kafka denies
+    /// ConsumerGroupDescribe if the caller may not describe one of the group's topics.
+    pub error: Option<ErrorCode>,
 }
 
 impl ActiveGroup {
@@ -96,26 +98,8 @@ pub enum ReadersError {
     NoBroker,
     #[error(transparent)]
     Incomplete(#[from] IncompleteListing),
-    #[error("broker {broker}: {cause}")]
-    Broker {
-        broker: BrokerId,
-        cause: CoordinatorError,
-    },
-}
-
-/// Why the groups of one broker are unknown.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum CoordinatorError {
-    #[error("{}", chain(.0))]
-    Call(GroupCallError),
     #[error("group {group} cannot be described: {code}")]
-    Refused { group: Arc<str>, code: ErrorCode },
-}
-
-impl From<RequestError> for CoordinatorError {
-    fn from(error: RequestError) -> Self {
-        Self::Call(error.into())
-    }
+    Rejected { group: Arc<str>, code: ErrorCode },
 }
 
 /// The readers of all topics. Fails unless every broker describes all of its groups.
@@ -123,13 +107,17 @@ impl From<RequestError> for CoordinatorError {
 pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Readers, ReadersError> {
     let mut readers = Readers::new();
     for (name, group) in active_groups(cluster, &|_| true, timeout).await? {
+        if let Some(code) = group.error {
+            return Err(ReadersError::Rejected { group: name, code });
+        }
+
         let topics = group.assigned.into_iter().chain(group.committed);
         readers.extend(topics.map(|topic| (topic, Arc::clone(&name))));
     }
     Ok(readers)
 }
 
-/// The selected groups that have members. Fails unless every broker describes them.
+/// The selected groups that have members. Fails unless every broker responds.
 #[truemirror_host::boxed]
 pub async fn active_groups(
     cluster: &Cluster,
@@ -151,7 +139,7 @@ pub async fn active_groups(
             Ok(at_broker) => readers.extend(at_broker),
             Err(cause) => {
                 cluster.request_refresh();
-                return Err(ReadersError::Broker { broker, cause });
+                return Err(IncompleteListing::Broker { broker, cause }.into());
             }
         }
     }
@@ -194,16 +182,15 @@ impl ByProtocol {
 }
 
 /// The readers among the groups that a broker coordinates.
-async fn readers_at(
+#[truemirror_host::boxed]
+pub async fn readers_at(
     cluster: &Cluster,
     broker: BrokerId,
     is_selected: &(dyn Fn(&str) -> bool + Sync),
     timeout: Duration,
-) -> Result<ActiveGroups, CoordinatorError> {
-    let connection = cluster.broker(broker, Lane::Groups).await;
-    let connection = connection.map_err(|error| CoordinatorError::Call(error.into()))?;
-    let listed = list_groups(&connection, timeout).await;
-    let mut listed = listed.map_err(CoordinatorError::Call)?;
+) -> Result<ActiveGroups, GroupCallError> {
+    let connection = cluster.broker(broker, Lane::Groups).await?;
+    let mut listed = list_groups(&connection, timeout).await?;
     listed.retain(|group| is_selected(&group.group_id));
     let active = ByProtocol::among(listed, knows_share_groups(&connection));
 
@@ -212,11 +199,11 @@ async fn readers_at(
     for groups in active.classic.chunks(GROUPS_AT_ONCE) {
         for group in describe_groups(&connection, groups, timeout).await? {
             let name: Arc<str> = group.group_id.as_str().into();
-            unless_refused(&name, ErrorCode(group.error_code).ok())?;
+            let error = ErrorCode(group.error_code).ok().err();
 
             // The group of truemirror's own processes owns partitions too, but reads none.
             let is_of_truemirror = group.protocol_data.as_str() == PROTOCOL;
-            if !group.members.is_empty() && !is_of_truemirror {
+            if (error.is_some() || !group.members.is_empty()) && !is_of_truemirror {
                 let members = group
                     .members
                     .iter()
@@ -225,6 +212,7 @@ async fn readers_at(
                     members: members.collect(),
                     assigned: assigned_topics(&group),
                     committed: BTreeSet::new(),
+                    error,
                 };
                 readers.insert(Arc::clone(&name), reader);
                 committing_groups.push(name);
@@ -241,23 +229,15 @@ async fn readers_at(
     let mut commits = read_offsets(&connection, &committing_groups, &[], timeout).await?;
     commits.extend(read_share_offsets(cluster, broker, &active.shares, timeout).await);
     for (group, offsets) in commits {
-        let partitions = unless_refused(&group, offsets)?.into_keys();
         let reader = readers.entry(group).or_default();
-        reader
-            .committed
-            .extend(partitions.map(|partition| partition.topic));
+        match offsets {
+            Ok(offsets) => reader
+                .committed
+                .extend(offsets.into_keys().map(|partition| partition.topic)),
+            Err(code) => reader.error = Some(code),
+        }
     }
     Ok(readers)
-}
-
-fn unless_refused<T>(
-    group: &Arc<str>,
-    outcome: Result<T, ErrorCode>,
-) -> Result<T, CoordinatorError> {
-    outcome.map_err(|code| CoordinatorError::Refused {
-        group: Arc::clone(group),
-        code,
-    })
 }
 
 /// The topics in the assignments of a classic group. During a rebalance it has none.
@@ -277,7 +257,7 @@ async fn kip_848_readers(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
-) -> Result<ActiveGroups, CoordinatorError> {
+) -> Result<ActiveGroups, GroupCallError> {
     let request = ConsumerGroupDescribeRequest::default()
         .with_group_ids(groups.iter().map(|group| text(group)).collect());
     let response = connection.call(&request, timeout).await?;
@@ -285,8 +265,8 @@ async fn kip_848_readers(
     let mut readers = ActiveGroups::new();
     for group in response.groups {
         let name: Arc<str> = group.group_id.as_str().into();
-        unless_refused(&name, ErrorCode(group.error_code).ok())?;
         let reader = readers.entry(name).or_default();
+        reader.error = ErrorCode(group.error_code).ok().err();
         for member in &group.members {
             reader
                 .members

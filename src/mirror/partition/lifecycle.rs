@@ -396,7 +396,7 @@ impl Partition {
         let partition = self.name.partition;
         let stored = reason_text::decode(&report.failure.reason);
         let code = stored.code_name();
-        let reason = stored.message();
+        let reason = reason_text::reword(&stored.message());
 
         let retry_in = match report.failure.way_out {
             _ if report.is_repaired => {

@@ -13,6 +13,7 @@ use truemirror_kafka::admin::{Refusal, describe_groups};
 use truemirror_kafka::consumer_groups::configs::{
     GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
 };
+use truemirror_kafka::consumer_groups::listing::hidden_scopes;
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
@@ -180,47 +181,44 @@ async fn check_visible(
 ) {
     let label = clusters.mirror.name.as_str();
     let source = clusters.source;
-    if !groups.is_empty() {
-        let found = match groups.len() {
-            1 => format!("1 group matches: {}", some(groups)),
-            count => format!("{count} groups match: {}", some(groups)),
-        };
+    let found = match groups.len() {
+        0 => "no group matches".to_owned(),
+        1 => format!("1 group matches: {}", some(groups)),
+        count => format!("{count} groups match: {}", some(groups)),
+    };
+
+    let hidden = unlisted_scopes(
+        source,
+        Scope::of_all(&clusters.mirror.groups.filter.include),
+    )
+    .await;
+    if hidden.is_empty() {
         return report.ok(CHECK, label, found);
     }
 
-    let scopes = Scope::of_all(&clusters.mirror.groups.filter.include);
-    if sees_all(source, &scopes).await {
-        return report.ok(CHECK, label, "no group matches");
-    }
-
     let mut rights = Rights::default();
-    rights.add(Kind::Group, &scopes, &[DESCRIBE]);
+    rights.add(Kind::Group, &hidden, &[DESCRIBE]);
     let commands = rights.commands(&source.tools);
     report.warn(
         CHECK,
         label,
-        "no group matches; truemirror sees only groups for which it has Describe",
+        format!(
+            "{found}; truemirror sees only groups for which it has Describe, so a switch is \
+             blocked until you grant it or narrow mirror.groups.include"
+        ),
         Remedy::with_grant(&source.tools, commands.join("; ")),
     );
 }
 
-/// True if the source would list every group of these scopes.
-async fn sees_all(source: &Connected, scopes: &[Scope]) -> bool {
+/// Those of `scopes` whose groups the source is not known to list.
+async fn unlisted_scopes(source: &Connected, scopes: Vec<Scope>) -> Vec<Scope> {
     let rights = source.rights().await;
     if rights.is_ok_and(|rights| missing(rights, &[DESCRIBE]).is_empty()) {
-        return true;
+        return Vec::new();
     }
 
-    let Ok(connection) = source.any().await else {
-        return false;
-    };
-
-    let names: Vec<Arc<str>> = scopes.iter().map(|scope| scope.example().into()).collect();
-    let described = describe_groups(&connection, &names, source.time_limit).await;
-    described.is_ok_and(|groups| {
-        let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
-        codes.all(|code| code != ErrorCode::GROUP_AUTHORIZATION_FAILED)
-    })
+    let probed = hidden_scopes(&source.cluster, scopes.clone(), source.time_limit).await;
+    probed.unwrap_or(scopes)
 }
 
 /// Checks at the coordinators of the groups whether truemirror may commit offsets.

@@ -28,6 +28,8 @@ pub(crate) struct Faults {
     pub(crate) lost_requests: f64,
     /// The request is carried out, and the connection is closed before the response.
     pub(crate) lost_responses: f64,
+    /// The connection is closed at each request with this API key.
+    pub(crate) failing_api: Option<i16>,
     /// The response takes seconds.
     pub(crate) late_responses: usize,
     /// Each fetch takes this much longer, as over a slow link.
@@ -184,6 +186,10 @@ impl Kafka {
 
             let mut frame = Reader::new(frame);
             let header = RequestHeader::decode(&mut frame).unwrap();
+            if faults.failing_api == Some(header.api_key) {
+                return;
+            }
+
             let is_unconfirmed = header.api_key == WriteTxnMarkersRequest::API_KEY
                 && chance(faults.unconfirmed_markers);
             let link_time = if header.api_key == FetchRequest::API_KEY {

@@ -218,6 +218,7 @@ impl World {
         let [lost_requests, lost_responses] = [0; 2].map(|_| self.rng.random_range(0.0..6.0));
         let mut percent = |most| self.rng.random_range(0..=most);
         Faults {
+            failing_api: None,
             fetch_time: Duration::ZERO,
             lost_requests,
             lost_responses,

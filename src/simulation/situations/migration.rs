@@ -360,16 +360,44 @@ fn finish_waits_for_the_other_site_and_for_rescued_records() {
     });
 }
 
-#[test]
-fn a_topic_that_the_standby_excludes_leaves_status_green() {
-    play(async |stage| {
-        configure_pair(stage, "");
-        stage.append_to_configuration(EAST, "mirror.topics.exclude = ['orders']");
-        stage.start_together(&[WEST, EAST]).await;
-        stage.operate(WEST, FIRST_WAVE).await;
+pub(super) async fn topic_that_the_standby_excludes(stage: &mut Stage) {
+    configure_pair(stage, "");
+    stage.append_to_configuration(EAST, "mirror.topics.exclude = ['orders']");
+    stage.start_together(&[WEST, EAST]).await;
+    stage.operate(WEST, FIRST_WAVE).await;
 
-        for site in [EAST, WEST] {
-            stage.expect(site, "status", 0, "[not-mirrored]").await;
-        }
+    stage.record_with_json(WEST, "status").await;
+    stage.expect(EAST, "status", 0, "[not-mirrored]").await;
+}
+
+/// First the new cluster denies the team access, and after the switch the old one does.
+pub(super) async fn missing_permissions(stage: &mut Stage) {
+    stage.west.state().acls.insert(read_acl(Permission::Deny));
+    begin(stage, WEST).await;
+    stage.record_with_json(WEST, "status").await;
+
+    stage.west.state().acls.remove(&read_acl(Permission::Deny));
+    stage.operate(WEST, FIRST_WAVE).await;
+    stage
+        .east
+        .state()
+        .acls
+        .retain(|rule| !acls_of_team().contains(rule));
+    stage.settle().await;
+    stage.record(WEST, "status").await;
+}
+
+#[test]
+fn a_switch_is_rejected_if_a_group_would_skip_records_of_a_topic_that_moved_earlier() {
+    between_waves(async |stage, host| {
+        stage.east.state().group("billing").has_consumers = true;
+        set_offset(&mut stage.west.state(), 90);
+        stage.settle().await;
+        stage
+            .expect(host, SECOND_WAVE, 1, "--topic orders:0 --to-offset 40")
+            .await;
+
+        set_offset(&mut stage.west.state(), 40);
+        stage.operate(host, SECOND_WAVE).await;
     });
 }

@@ -10,10 +10,12 @@ mod approval;
 mod commands;
 mod damage;
 mod deleted_copies;
+mod failed_reads;
 mod kept_records;
 mod migration;
 mod misplaced;
 mod moved_configs;
+mod readiness;
 mod stage;
 mod table;
 mod true_verdicts;
@@ -31,11 +33,14 @@ const REWRITE: &str = "UPDATE_GENERATED=1 tests/run situations::";
 
 /// The functions that bring the situations about.
 mod arranged {
-    pub(super) use super::migration::{migration_by_a_pair, migration_by_one_mirror};
+    pub(super) use super::migration::{
+        migration_by_a_pair, migration_by_one_mirror, missing_permissions,
+        topic_that_the_standby_excludes,
+    };
     pub(super) use super::table::*;
 }
 
-/// Makes a test of each function of [`arranged`].
+/// Makes two tests of each function of [`arranged`].
 macro_rules! situations {
     ($($name:ident,)*) => {
         const NAMES: &[&str] = &[$(stringify!($name),)*];
@@ -44,6 +49,13 @@ macro_rules! situations {
         fn $name() {
             assert_stored_outputs(stringify!($name), arranged::$name);
         })*
+
+        mod with_failed_reads {
+            $(#[test]
+            fn $name() {
+                super::failed_reads::assert_nothing_is_hidden(super::arranged::$name);
+            })*
+        }
     };
 }
 
@@ -71,6 +83,8 @@ situations! {
     migration_by_one_mirror,
     migration_by_a_pair,
     late_records,
+    missing_permissions,
+    topic_that_the_standby_excludes,
 }
 
 fn play(arrange: impl AsyncFnOnce(&mut Stage)) -> Transcripts {

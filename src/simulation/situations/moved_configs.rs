@@ -62,6 +62,9 @@ fn a_switch_is_aborted_if_a_rejected_policy_would_delete_records() {
         mirror_compacted_topic_under_fixed_policy(stage).await;
 
         let remedy = "--add-config retention.ms=-1,retention.bytes=-1";
+        for site in [EAST, WEST] {
+            stage.expect(site, "status", 1, "[configs-rejected]").await;
+        }
         stage
             .expect(WEST, "switch --to west --yes", 1, remedy)
             .await;

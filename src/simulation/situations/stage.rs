@@ -2,6 +2,7 @@
 //! commands. Must not know a situation.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::time::Duration;
 
 use regex::Regex;
@@ -38,9 +39,14 @@ pub(super) struct Transcripts {
     pub(super) json: String,
 }
 
+/// Runs before a command whose text is stored.
+pub(super) type Hook =
+    for<'s> fn(&'s Stage, Host, &'s str) -> Pin<Box<dyn Future<Output = ()> + 's>>;
+
 pub(super) struct Stage {
     pub(super) east: Kafka,
     pub(super) west: Kafka,
+    pub(super) before_record: Option<Hook>,
     directory: TempDir,
     /// Dropping a process kills it.
     processes: BTreeMap<Host, JoinSet<()>>,
@@ -71,6 +77,7 @@ impl Stage {
         Self {
             east,
             west,
+            before_record: None,
             directory: tempfile::tempdir().unwrap(),
             processes: BTreeMap::new(),
             metrics: BTreeMap::new(),
@@ -182,6 +189,10 @@ impl Stage {
 
     /// Stores the text of a command.
     pub(super) async fn record(&mut self, host: Host, command: &str) {
+        if let Some(hook) = self.before_record {
+            hook(self, host, command).await;
+        }
+
         let entry = self.transcribe(host, command).await;
         self.transcripts.text += &entry;
     }

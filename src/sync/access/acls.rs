@@ -104,6 +104,7 @@ impl ReportedJob for AclCopy {
         if !self.is_due() {
             debug!(mirror = %self.context.mirror, "nothing is mirrored, ACLs stay as they are");
             self.unwanted.clear();
+            self.context.jobs.clear_error(JobName::Acls);
             return None;
         }
 
@@ -224,7 +225,7 @@ impl AclCopy {
     fn show_missing(&self, rules: &BTreeSet<AclRule>) {
         let texts = rules.iter().map(AclRule::to_string);
         let differences = texts.map(|rule| {
-            Difference::of_job(
+            Difference::named(
                 DifferenceKind::Acl,
                 None,
                 &rule,

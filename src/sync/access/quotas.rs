@@ -87,6 +87,7 @@ impl ReportedJob for QuotaCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
         if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() {
+            self.context.jobs.clear_error(JobName::Quotas);
             return None;
         }
 

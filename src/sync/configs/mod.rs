@@ -557,9 +557,8 @@ impl ConfigCopy {
         storage: &TieredStorage,
         due: &mut DueChanges,
     ) {
-        let difference = |key: &str, detail| {
-            Difference::of_job(DifferenceKind::Config, Some(topic), key, detail)
-        };
+        let difference =
+            |key: &str, detail| Difference::named(DifferenceKind::Config, Some(topic), key, detail);
         if self.check_expiry(topic, &effective(copy)) {
             let detail = format!("{topic} needs unlimited retention while it is mirrored");
             due.differences.push(difference("retention", detail));

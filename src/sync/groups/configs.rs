@@ -60,10 +60,11 @@ struct GroupConfigCopy {
 impl ReportedJob for GroupConfigCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
-        if !self.context.has_topic(is_mirrored)
-            || !self.context.copies_cluster_settings()
-            || !self.context.source_contact.view().reachable
-        {
+        if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() {
+            self.context.jobs.clear_error(JobName::GroupConfigs);
+            return None;
+        }
+        if !self.context.source_contact.view().reachable {
             return None;
         }
 

@@ -127,7 +127,7 @@ async fn remove(
     // A group with a topic on the destination may still work there. Its offsets on the source were
     // only copies, which Kafka expires after a week.
     if let Some(pairing) = context.states.pairing(&context.mirror)
-        && let Some(pair) = pairing.migrating_pair()
+        && let Some(pair) = pairing.records().migrating_pair()
         && removable.keys().any(|name| pair.stays(&name.topic))
     {
         return Ok(());

@@ -53,6 +53,8 @@ struct Rewind {
     /// The commits of this round.
     commits: Offsets,
     progress: Progress,
+    /// A consumer has committed in one of these partitions since the repair.
+    has_resumed: bool,
 }
 
 /// How far the commits of a round bring a group. A topic has the last variant among its partitions.
@@ -82,6 +84,8 @@ impl Rewind {
         for (partition, limit) in self.record.limits.clone() {
             let name = TopicPartition::of(&self.topic, partition);
             let current = group.offsets.get(&name).map(|commit| commit.offset);
+
+            self.has_resumed |= current.is_some_and(|offset| !self.record.has(partition, offset));
 
             let offset = match (lost_offset(&self.record, partition, current), current) {
                 (Some(goal), _) => self.restore(&name, goal, current, logs, desired),
@@ -217,6 +221,7 @@ fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
             record: own.clone(),
             commits: Offsets::new(),
             progress: Progress::Complete,
+            has_resumed: false,
         })
         .collect()
 }
@@ -408,7 +413,7 @@ async fn move_back(
 
     let mut changes = Vec::new();
     for (mut rewind, responses) in outcomes {
-        if !is_settled(context, &rewind.group, &rewind.commits, responses, stats) {
+        if !is_settled(context, &rewind, responses, stats) {
             continue;
         }
         match rewind.progress {
@@ -429,11 +434,11 @@ async fn move_back(
 /// Reports the responses to the commits of a group. False if the next round must commit again.
 fn is_settled(
     context: &MirrorContext,
-    group: &str,
-    commits: &Offsets,
+    rewind: &Rewind,
     responses: Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError>,
     stats: &mut RoundStats,
 ) -> bool {
+    let group = &*rewind.group;
     let responses: BTreeMap<_, _> = match responses {
         Ok(responses) => responses.into_iter().collect(),
         Err(error) => {
@@ -446,7 +451,7 @@ fn is_settled(
     };
 
     let mut is_settled = true;
-    for (name, Committed { offset, .. }) in commits {
+    for (name, Committed { offset, .. }) in &rewind.commits {
         let mirror = &context.mirror;
         let topic = &name.topic;
         let partition = name.partition;
@@ -468,7 +473,11 @@ fn is_settled(
             in_prose(group)
         );
         let record = context.states.model().topic(mirror, topic);
-        if !is_retriable_group_error(code) && record.as_ref().is_some_and(is_given_back) {
+        // After a failover, the members may be dead ones whose sessions are about to expire. Once
+        // consumers have resumed, a rewind at their next stop would come as a surprise.
+        let is_worth_retry =
+            is_retriable_group_error(code) || (refuses_for_members(code) && !rewind.has_resumed);
+        if !is_worth_retry && record.as_ref().is_some_and(is_given_back) {
             warn!(
                 %mirror, %code,
                 "{what}. The topic is stopped, so truemirror does not retry: reset the group with \

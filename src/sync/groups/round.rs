@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use truemirror_config::Groups;
-use truemirror_coordinator::{Pairing, Unavailable, Upstream};
+use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::state_topic::group_records::{
     GroupKey, OffsetsByPartition, all_commits, commits_key,
 };
@@ -32,6 +32,7 @@ use super::stats::RoundStats;
 use super::{inherited, read};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
+use crate::jobs::reads::SyncedGroups;
 use crate::jobs::source_topics::{topic_ids, unchanged};
 
 /// Time between two searches for records of groups that the destination has forgotten.
@@ -215,6 +216,9 @@ impl OffsetCopy {
         if !has_copies || !is_reachable {
             if is_periodic && !has_copies {
                 self.context.jobs.show_commit_age(None);
+                if !took_over {
+                    self.context.jobs.clear_error(JobName::Groups);
+                }
             }
             if is_reachable {
                 self.follow_marks(scope, stats).await?;
@@ -250,6 +254,10 @@ impl OffsetCopy {
 
         if is_periodic && stats.failed == 0 {
             self.context.jobs.show_repeats(Some(stats.repeats));
+            self.context.jobs.last_reads().synced_groups(SyncedGroups {
+                topics: Arc::new(copies.into_keys().map(|name| name.topic).collect()),
+                other_inputs: std::mem::take(&mut stats.other_inputs),
+            });
         }
         self.commit_wait.end_round(scope, stats);
         if is_periodic {
@@ -258,7 +266,7 @@ impl OffsetCopy {
             self.context
                 .jobs
                 .last_reads()
-                .compared_groups(unequal, stats.active);
+                .compared_groups(unequal, stats.active + stats.ahead);
         }
         let age = self.commit_wait.age();
         let known_age = if self.has_uncopied_commits { None } else { age };
@@ -351,7 +359,10 @@ impl OffsetCopy {
             .states
             .pairing(&self.context.mirror)
             .filter(|_| !pending.is_empty());
-        let Some(pair) = pairing.as_deref().and_then(Pairing::migrating_pair) else {
+        let Some(pair) = pairing
+            .as_deref()
+            .and_then(|pairing| pairing.records().migrating_pair())
+        else {
             return;
         };
 
@@ -552,12 +563,17 @@ impl OffsetCopy {
 
                 // A group without finished commits may be about to commit in these topics.
                 let is_new = offsets.is_empty();
-                offsets.retain(|name, _| {
-                    let is_copied = copied.contains(name);
-                    stats.has_uncopied_commits |= !is_copied && mirrored.contains(&name.topic);
-                    is_copied
-                });
+                let uncopied: Vec<_> = offsets
+                    .extract_if(.., |name, _| !copied.contains(name))
+                    .collect();
                 let reads_copied_topics = !offsets.is_empty();
+                for (name, _) in uncopied {
+                    if mirrored.contains(&name.topic) {
+                        stats.has_uncopied_commits = true;
+                    } else if reads_copied_topics {
+                        stats.other_inputs.insert(name.topic, Arc::clone(&group));
+                    }
+                }
 
                 if (is_new || reads_copied_topics) && response.open.contains(&group) {
                     let group = in_prose(&group);

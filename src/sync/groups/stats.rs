@@ -1,7 +1,7 @@
 //! Counts the results of one round about groups, and keeps its most important error. Must not send
 //! a request.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -41,6 +41,8 @@ pub(super) struct RoundStats {
     pub(super) denied: BTreeSet<Arc<str>>,
     /// The groups whose offsets the round has not found equal on both clusters.
     pub(super) unequal: BTreeSet<Arc<str>>,
+    /// For each topic outside the mirror that synced groups read: one of these groups.
+    pub(super) other_inputs: BTreeMap<Arc<str>, Arc<str>>,
     /// Why a commit waits for a later round, without an error.
     pub(super) deferred: Option<String>,
     /// The first of the errors that last longest.

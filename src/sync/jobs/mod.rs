@@ -5,7 +5,7 @@ pub(crate) mod commit_age;
 pub mod context;
 pub mod periodic;
 pub(crate) mod polls;
-mod reads;
+pub(crate) mod reads;
 pub(crate) mod rounds;
 pub mod source_topics;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use truemirror_domain::comparison::JobReads;
+use truemirror_domain::comparison::{Difference, JobReads};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::status::{JobName, JobStatus};
 use truemirror_metrics::Metrics;
@@ -103,10 +103,27 @@ impl Jobs {
         self.last_reads().recent(max_age)
     }
 
-    /// True once after a job has recovered, or after a group has gained members on the destination.
+    /// True once after a job has failed or recovered, or has found something that affects a switch.
     #[doc(hidden)]
     pub fn take_news(&self) -> bool {
         std::mem::take(&mut self.last_reads().has_news)
+    }
+
+    /// Takes the topics whose final configs the destination would not accept.
+    #[doc(hidden)]
+    pub fn validated_final_configs(&self, blockers: Vec<Difference>) {
+        self.last_reads().validated_final_configs(blockers);
+    }
+
+    /// Ends the error of a job that has no work now, and so no round that could succeed.
+    pub(crate) fn clear_error(&self, job: JobName) {
+        self.last_reads().forget(job);
+
+        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(state) = states.get_mut(&job) {
+            state.status.last_error = None;
+            state.failing_since = None;
+        }
     }
 
     /// Records the outcome of a round that began at `begun`. Logs a failure only if it is new, and

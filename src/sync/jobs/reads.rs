@@ -17,9 +17,22 @@ pub(crate) struct LastReads {
     comparisons: BTreeMap<JobName, Dated<Vec<Difference>>>,
     failures: BTreeMap<JobName, Dated<Difference>>,
     unequal_groups: Option<Dated<BTreeSet<Arc<str>>>>,
-    groups_with_members: u64,
+    /// The result of the last complete round for all groups.
+    synced: SyncedGroups,
+    /// The groups with members on the destination, and the offsets that are ahead there.
+    conflicting_groups: u64,
+    /// The topics whose final configs the destination would not accept.
+    final_configs: Option<Dated<Vec<Difference>>>,
     /// The other site should not wait for the next regular comparison.
     pub(super) has_news: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SyncedGroups {
+    /// See [`JobReads::synced_topics`].
+    pub(crate) topics: Arc<BTreeSet<Arc<str>>>,
+    /// See [`JobReads::other_inputs`].
+    pub(crate) other_inputs: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -51,11 +64,28 @@ impl LastReads {
     pub(crate) fn compared_groups(
         &mut self,
         unequal: Option<BTreeSet<Arc<str>>>,
-        with_members: u64,
+        conflicting: u64,
     ) {
-        self.has_news |= with_members > self.groups_with_members;
-        self.groups_with_members = with_members;
+        self.has_news |= conflicting > self.conflicting_groups;
+        self.conflicting_groups = conflicting;
         self.unequal_groups = unequal.map(Dated::now);
+    }
+
+    pub(crate) fn synced_groups(&mut self, synced: SyncedGroups) {
+        self.has_news |= !synced
+            .other_inputs
+            .keys()
+            .eq(self.synced.other_inputs.keys());
+        self.synced = synced;
+    }
+
+    pub(super) fn validated_final_configs(&mut self, blockers: Vec<Difference>) {
+        self.has_news |= blockers.len()
+            != self
+                .final_configs
+                .as_ref()
+                .map_or(0, |earlier| earlier.value.len());
+        self.final_configs = Some(Dated::now(blockers));
     }
 
     pub(super) fn ended(&mut self, job: JobName, outcome: &Result<(), RoundError>) {
@@ -67,28 +97,36 @@ impl LastReads {
             Err(RoundError::Unreached(what)) => {
                 (format!("a request received no response: {what}"), false)
             }
-            Err(
-                RoundError::Passing(error) | RoundError::Failed(error) | RoundError::Said(error),
-            ) => (error.clone(), true),
+            Err(RoundError::Passing(error)) => (error.clone(), false),
+            Err(RoundError::Failed(error) | RoundError::Said(error)) => (error.clone(), true),
         };
 
         let (subject, done) = job.words();
         let detail = format!("{subject} are not {done}: {cause}");
         let failure = Difference {
             has_known_cause,
-            ..Difference::of_job(DifferenceKind::JobFailed, None, job.name(), detail)
+            ..Difference::named(DifferenceKind::JobFailed, None, job.name(), detail)
         };
-        self.failures.insert(job, Dated::now(failure));
+        let is_new = self.failures.insert(job, Dated::now(failure)).is_none();
+        self.has_news |= is_new && has_known_cause;
     }
 
     pub(super) fn forget(&mut self, job: JobName) {
         self.comparisons.remove(&job);
-        self.failures.remove(&job);
+        self.has_news |= self.failures.remove(&job).is_some();
+        if job == JobName::Groups {
+            self.unequal_groups = None;
+            self.synced_groups(SyncedGroups::default());
+        }
     }
 
-    /// An error with a known cause stays until a round succeeds. All other reads expire.
+    /// An error expires too: a job that still has it renews it in each round.
     pub(super) fn recent(&self, max_age: Duration) -> JobReads {
-        let mut reads = JobReads::default();
+        let mut reads = JobReads {
+            synced_topics: Arc::clone(&self.synced.topics),
+            other_inputs: self.synced.other_inputs.clone(),
+            ..JobReads::default()
+        };
         for (job, comparison) in &self.comparisons {
             reads.ages.insert(*job, comparison.at.elapsed());
             // The failure of a job explains its differences.
@@ -99,11 +137,17 @@ impl LastReads {
             }
         }
 
-        for failure in self.failures.values() {
-            if failure.value.has_known_cause || failure.within(max_age).is_some() {
-                reads.differences.push(failure.value.clone());
-            }
-        }
+        let failures = self
+            .failures
+            .values()
+            .filter_map(|failure| failure.within(max_age));
+        let final_configs = self
+            .final_configs
+            .iter()
+            .filter_map(|blockers| blockers.within(max_age));
+        reads
+            .differences
+            .extend(failures.chain(final_configs.flatten()).cloned());
 
         if let Some(groups) = &self.unequal_groups {
             reads.ages.insert(JobName::Groups, groups.at.elapsed());

@@ -25,7 +25,7 @@ pub(crate) struct Schedule {
 
 /// A job whose rounds have outcomes that the status shows.
 pub(crate) trait ReportedJob: Send {
-    /// Runs one round. `None` says that there was nothing to do.
+    /// Runs one round. `None` says that there was nothing to do, or that it was not time yet.
     fn round(&mut self) -> impl Future<Output = Option<Result<(), RoundError>>> + Send;
 
     /// Runs instead of a round while another process coordinates the mirror.

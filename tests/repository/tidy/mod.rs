@@ -9,6 +9,7 @@ use std::fs;
 
 use regex::Regex;
 use truemirror_config::Config;
+use truemirror_domain::reasons::Code;
 
 use self::source::{code, files, module, report, root};
 
@@ -23,6 +24,9 @@ const IMPURE: &[&str] = &[
     "SystemTime",
 ];
 
+/// The rules of `readiness` share a crate with its reads, so no manifest keeps these from them.
+const REQUESTS: &str = r"\b(async|await|tokio|futures|truemirror_host|crate::(read|loss|inspector)|Cluster|ClusterReader|Connection|Handle|Pairing)\b";
+
 fn sources() -> Vec<(String, String)> {
     let mut all = files("src", ".rs");
     all.extend(files("tests", ".rs"));
@@ -30,18 +34,47 @@ fn sources() -> Vec<(String, String)> {
 }
 
 #[test]
-fn domain_and_wire_are_pure() {
+fn domain_wire_and_the_rules_of_readiness_are_pure() {
+    let requests = Regex::new(REQUESTS).unwrap();
+
     let mut faults = Vec::new();
     for (name, text) in files("src", ".rs") {
-        if !matches!(module(&name), "domain" | "wire") || name.ends_with("/tests.rs") {
+        let is_of_rules =
+            name.starts_with("src/readiness/rules/") || name.starts_with("src/readiness/facts/");
+        if !(is_of_rules || matches!(module(&name), "domain" | "wire"))
+            || name.ends_with("/tests.rs")
+        {
             continue;
         }
         for (number, line) in code(&text) {
-            for word in IMPURE.iter().filter(|word| line.contains(**word)) {
+            let of_std = IMPURE.iter().copied().filter(|word| line.contains(word));
+            let request = requests.find(&line).filter(|_| is_of_rules);
+            for word in of_std.chain(request.map(|found| found.as_str())) {
                 faults.push(format!(
                     "{name}:{number}: {word} has no place in a pure module"
                 ));
             }
+        }
+    }
+    report(&faults);
+}
+
+#[test]
+fn each_code_of_a_finding_is_in_a_table_test_or_a_stored_output() {
+    let (tests, rules): (Vec<_>, Vec<_>) = files("src/readiness/rules", ".rs")
+        .into_iter()
+        .partition(|(name, _)| name.contains("/tests/"));
+    let outputs = files("src/simulation/situations/outputs", ".txt");
+    let has = |files: &[(String, String)], words: String| {
+        files.iter().any(|(_, text)| text.contains(&words))
+    };
+
+    let mut faults = Vec::new();
+    for code in Code::ALL {
+        let name = code.name();
+        let is_tested = has(&tests, format!(" {name}\"")) || has(&outputs, format!("[{name}]"));
+        if has(&rules, format!("Code::{code:?},")) && !is_tested {
+            faults.push(format!("{name}: add a case to src/readiness/rules/tests"));
         }
     }
     report(&faults);

@@ -198,7 +198,7 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_that_starts_late_is_a_task_and_never_moves_the_other_log_start() {
+async fn a_standby_that_starts_late_blocks_a_skip_and_never_moves_the_other_log_start() {
     let mut pair = Pair::start("late-standby", &[]).await;
     let topic = pair.topic.clone();
     let group = unique("billing");
@@ -214,11 +214,17 @@ async fn a_standby_that_starts_late_is_a_task_and_never_moves_the_other_log_star
 
     wait_in(&mut pair.back, &topic, 0, "MIRRORING").await;
     let switch = ["switch", "--mirror", "test-back", "--all", "--yes"];
+    let rejected = operate(&mut pair.back, &switch).await;
+    let reasons = text(&rejected.stdout) + &text(&rejected.stderr);
+    assert!(!rejected.status.success(), "{reasons}");
+    assert!(reasons.contains(&group), "{reasons}");
+
+    commit(pair.b, &group, &[(&topic, 0, 15)], "").await;
     let switched = operate(&mut pair.back, &switch).await;
     let warnings = text(&switched.stderr);
     assert!(switched.status.success(), "{warnings}");
     assert!(
-        warnings.contains(&group) && !warnings.contains("--delete"),
+        warnings.contains("missing the oldest records") && !warnings.contains("--delete"),
         "{warnings}"
     );
     produce(pair.a, &topic, 0, &records(2, 5)).await;

@@ -7,7 +7,7 @@ use crate::support::HANG;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
-use crate::support::operate::{done, refused, text};
+use crate::support::operate::{done, operate, refused, text};
 use crate::support::producer::{Load, every_partition, records};
 use crate::support::settings::Settings;
 use crate::support::steps::{arrives, end_of, grow, produce, restart, start, wait_in};
@@ -106,8 +106,11 @@ async fn a_switch_waits_for_a_group_that_has_members_at_the_destination_and_is_b
     }
 
     let reason = format!("group {stale} has active members on the destination");
-    let printed = done(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
+    let dry_run = operate(&mut daemon, &[&SWITCH[..4], &["--dry-run"]].concat()).await;
+    let printed = text(&dry_run.stdout);
+    assert_eq!(dry_run.status.code(), Some(1), "{printed}");
     assert!(printed.contains(&reason), "{printed}");
+
     let hurried = [&SWITCH[..], &["--timeout", "15s"]].concat();
     refused(&mut daemon, &hurried, &reason).await;
 

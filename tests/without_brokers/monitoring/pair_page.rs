@@ -210,6 +210,30 @@ async fn the_arrow_has_the_colour_and_the_word_of_its_worst_partition() {
 }
 
 #[tokio::test]
+async fn a_cause_has_one_card_with_the_same_command_at_both_sites() {
+    for name in ["eu", "us"] {
+        let mut site = Site::healthy(name);
+        let partition = &mut site.status.mirrors[0].partitions[0];
+        if name == "us" {
+            partition.state = PartitionState::Failed;
+            partition.reason = Some("[source-topic-deleted] the topic is gone".to_owned());
+        }
+        site.copying["partitions"]["by_state"] = json!({ "FAILED": 1, "MIRRORING": 4 });
+        site.copying["findings"] = json!([{
+            "severity": "obstacle",
+            "code": "source-topic-deleted",
+            "topics": [&*partition.topic],
+            "text": "eu no longer has the topic",
+            "remedy": "run: truemirror failover --to us",
+        }]);
+
+        let page = site.open(&[]).await;
+        assert_has(&page, &["1 partition is FAILED on us."]);
+        assert_eq!(page.matches("<li class=\"bad\"").count(), 1, "{page}");
+    }
+}
+
+#[tokio::test]
 async fn the_headline_changes_with_the_failover() {
     let mut before = Site::healthy("us");
     before.copying["source"]["answers"] = json!(false);

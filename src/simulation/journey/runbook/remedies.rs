@@ -112,6 +112,11 @@ impl Operator<'_> {
                 }
                 for advice in &advice {
                     self.choose_original(attempts, advice).await;
+
+                    // A repeated switch only syncs the offsets of its topic.
+                    if advice.code == "offsets-left-behind" && finding["severity"] != "note" {
+                        self.move_topic("switch", advice).await;
+                    }
                 }
                 if let Some(id) = word_after(&text, "cluster_id = ") {
                     self.accept_cluster(id);

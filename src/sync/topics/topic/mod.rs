@@ -273,7 +273,7 @@ impl Topic {
         let mirror = &context.mirror;
         let topic = &self.name;
         let code = reason_text::code_name(reason);
-        let reason = reason.message();
+        let reason = reason_text::reword(&reason.message());
         if failure == Failure::Permanent {
             error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {

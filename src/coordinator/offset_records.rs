@@ -1,0 +1,60 @@
+//! Reads what the offset sync has recorded about the groups on the destination. Must not write.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, commits_key};
+use truemirror_domain::state_topic::values::{StateKey, StateValue};
+use truemirror_domain::types::TopicPartition;
+
+use super::model::ReadModel;
+
+impl ReadModel {
+    /// True if the offset sync may replace this committed offset: it is truemirror's own, or it is
+    /// left from before the mirror took the topic.
+    #[doc(hidden)]
+    pub fn is_own_commit(
+        &self,
+        mirror: &Arc<str>,
+        group: &Arc<str>,
+        name: &TopicPartition,
+        offset: i64,
+    ) -> bool {
+        let key_of = |key| StateKey::Group {
+            mirror: Arc::clone(mirror),
+            key,
+        };
+
+        let is_own = self.with_mirror_shard(mirror, |shard| {
+            match shard.get(&key_of(commits_key(&name.topic, group))) {
+                Some(StateValue::Group(GroupValue::Commits(own))) => {
+                    own.has(name.partition, offset) || !own.limits.is_empty()
+                }
+                Some(_) | None => {
+                    let topic = Arc::clone(&name.topic);
+                    shard.get(&key_of(GroupKey::Inherited { topic })).is_some()
+                }
+            }
+        });
+        is_own == Some(true)
+    }
+
+    /// By topic: the groups whose offsets must still be rewound or restored after a repair.
+    #[doc(hidden)]
+    pub fn pending_offsets(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<Arc<str>>> {
+        let mut pending = BTreeMap::<_, Vec<_>>::new();
+        self.with_mirror_shard(mirror, |shard| {
+            for record in shard.group_records(mirror) {
+                if let (GroupKey::Commits { topic, group }, GroupValue::Commits(own)) = record
+                    && !own.limits.is_empty()
+                {
+                    pending
+                        .entry(Arc::clone(topic))
+                        .or_default()
+                        .push(Arc::clone(group));
+                }
+            }
+        });
+        pending
+    }
+}

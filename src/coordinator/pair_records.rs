@@ -1,0 +1,117 @@
+//! Answers questions from the two state topics of a pair. Must not send a request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_config::TopicFilter;
+use truemirror_domain::failback::pair_words::Names;
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::values::TopicValue;
+
+use super::model::ReadModel;
+
+/// Both state topics, as one mirror of a pair sees them.
+#[derive(Clone, Copy, Debug)]
+pub struct PairRecords<'p> {
+    pub names: &'p Names,
+    pub link: Link,
+    /// The state topic of the destination.
+    here: &'p ReadModel,
+    /// The state topic of the source, if its records of the pair count.
+    pub there: Option<&'p ReadModel>,
+}
+
+impl<'p> PairRecords<'p> {
+    pub fn new(
+        names: &'p Names,
+        link: Link,
+        here: &'p ReadModel,
+        there: Option<&'p ReadModel>,
+    ) -> Self {
+        let counts = !matches!(link, Link::Unreadable | Link::OtherCluster);
+        Self {
+            names,
+            link,
+            here,
+            there: there.filter(|_| counts),
+        }
+    }
+
+    /// Says how to start these topics at one of the two mirrors, or what makes it refuse them.
+    pub fn start_step(self, mirror: &Arc<str>, topics: &[Arc<str>]) -> String {
+        const THEN: &str = "and then follow truemirror status";
+
+        let (names, link_without_source) = if *mirror == self.names.mirror {
+            (self.names.clone(), Link::Unreadable)
+        } else {
+            (self.names.reversed(), Link::OtherCluster)
+        };
+        let Names {
+            pair: opposite,
+            source,
+            destination,
+            ..
+        } = &names;
+        if self.link == link_without_source {
+            return format!(
+                "allow truemirror at {destination} to read the state topic on {source}, {THEN}"
+            );
+        }
+
+        let is_in_turn = |name: &Arc<str>| {
+            let record = self
+                .states_of(opposite)
+                .and_then(|states| states.topic(opposite, name));
+            record.is_some_and(|record| record.is_unfinished() || record.claim.is_some())
+        };
+        if topics.iter().any(is_in_turn) {
+            return format!("wait until mirroring to {source} has stopped, {THEN}");
+        }
+
+        let filter = self.recorded_filter(mirror);
+        let is_refused = |name: &&Arc<str>| filter.as_ref().is_some_and(|only| !only.matches(name));
+        let refused: Vec<_> = topics.iter().filter(is_refused).cloned().collect();
+        if !refused.is_empty() {
+            let refused = refused.join(", ");
+            return format!("add {refused} to mirror.topics at {destination}, {THEN}");
+        }
+
+        let topics = topics.join(",");
+        format!("run truemirror start --mirror {mirror} --topics {topics}")
+    }
+
+    /// The state topic with the records of one of the two mirrors, if they count.
+    fn states_of(self, mirror: &Arc<str>) -> Option<&'p ReadModel> {
+        if *mirror == self.names.mirror {
+            Some(self.here)
+        } else {
+            self.there
+        }
+    }
+
+    /// The topics that one of the two mirrors has last recorded as selected. Older versions record
+    /// none.
+    pub fn recorded_filter(self, mirror: &Arc<str>) -> Option<TopicFilter> {
+        let states = self.states_of(mirror)?;
+        let Note::Selection(selection) = states.note(&NoteKind::Selection.of_mirror(mirror))?
+        else {
+            return None;
+        };
+
+        let mut filter = TopicFilter::default();
+        for pattern in &selection.include {
+            filter.include.push(pattern).ok()?;
+        }
+        for pattern in &selection.exclude {
+            filter.exclude.push(pattern).ok()?;
+        }
+        Some(filter)
+    }
+
+    /// The recorded topics of the pair.
+    pub fn their_topics(self) -> BTreeMap<Arc<str>, TopicValue> {
+        self.there
+            .map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
+    }
+}

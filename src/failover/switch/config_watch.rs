@@ -1,0 +1,163 @@
+//! Repeats a switch's validation of the final configs while the topics are mirrored, so that
+//! `status` knows its result in advance. Must not change a config.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::comparison::Difference;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::differences::DifferenceKind;
+use truemirror_domain::status::JobName;
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
+
+use super::context::Switcher;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The pause while a topic is blocked, so that the finding ends soon after its cause.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Each round validates so many topics again, in turn, because a permission or a policy can change.
+const REPEATED_TOPICS: usize = 20;
+
+/// The most topics of one round.
+const TOPICS_AT_ONCE: usize = 500;
+
+impl Switcher {
+    /// Runs until the mirror stops.
+    #[truemirror_host::boxed]
+    pub async fn watch_final_configs(self) {
+        let job = ConfigWatch {
+            switcher: &self,
+            results: BTreeMap::new(),
+            next_repeat: Instant::now(),
+        };
+        repeat(self.context(), job).await;
+    }
+}
+
+struct ConfigWatch<'s> {
+    switcher: &'s Switcher,
+    /// By topic.
+    results: BTreeMap<Arc<str>, Validation>,
+    next_repeat: Instant,
+}
+
+struct Validation {
+    at: Instant,
+    /// The epoch of the topic's record, which has the configs to restore.
+    state_epoch: i32,
+    blocker: Option<Difference>,
+}
+
+impl Periodic for ConfigWatch<'_> {
+    async fn round(&mut self) -> Pause {
+        let epochs = self.held_topics();
+        self.results
+            .retain(|topic, result| epochs.get(topic) == Some(&result.state_epoch));
+
+        let due = self.due_topics(&epochs);
+        if !due.is_empty() {
+            self.validate(due, &epochs).await;
+        }
+
+        let blockers: Vec<_> = self
+            .results
+            .values()
+            .filter_map(|result| result.blocker.clone())
+            .collect();
+        let is_settled = blockers.is_empty() && self.results.len() == epochs.len();
+        self.switcher
+            .context()
+            .jobs
+            .validated_final_configs(blockers);
+
+        if is_settled {
+            Pause::UntilChange(RETRY_PAUSE, Some(self.next_repeat))
+        } else {
+            Pause::For(RETRY_PAUSE)
+        }
+    }
+}
+
+impl ConfigWatch<'_> {
+    /// The state epochs of the topics that a switch would restore. Only the coordinator has any.
+    fn held_topics(&self) -> BTreeMap<Arc<str>, i32> {
+        let MirrorContext { mirror, states, .. } = self.switcher.context();
+        if !states.coordinates(mirror) {
+            return BTreeMap::new();
+        }
+
+        states.model().pick_topics(mirror, |record| {
+            (record.is_copied() && record.is_held()).then_some(record.state_epoch)
+        })
+    }
+
+    /// The new and changed topics, the blocked ones, and now and then those with the oldest
+    /// results.
+    fn due_topics(&mut self, epochs: &BTreeMap<Arc<str>, i32>) -> Vec<Arc<str>> {
+        let mut repeated = 0;
+        if Instant::now() >= self.next_repeat {
+            self.next_repeat = Instant::now() + INTERVAL;
+            repeated = REPEATED_TOPICS;
+        }
+
+        let mut by_age: Vec<_> = self.results.iter().collect();
+        by_age.sort_by_key(|(_, result)| result.at);
+        let (blocked, accepted): (Vec<_>, Vec<_>) = by_age
+            .into_iter()
+            .partition(|(_, result)| result.blocker.is_some());
+        let known = blocked
+            .into_iter()
+            .chain(accepted.into_iter().take(repeated));
+
+        let new = epochs
+            .keys()
+            .filter(|topic| !self.results.contains_key(*topic));
+        new.chain(known.map(|(topic, _)| topic))
+            .take(TOPICS_AT_ONCE)
+            .cloned()
+            .collect()
+    }
+
+    async fn validate(&mut self, topics: Vec<Arc<str>>, epochs: &BTreeMap<Arc<str>, i32>) {
+        let outcome = Box::pin(self.switcher.find_config_blockers(&topics)).await;
+
+        for topic in topics {
+            let difference = |detail| {
+                Difference::named(
+                    DifferenceKind::FinalConfigs,
+                    Some(&topic),
+                    JobName::Configs.name(),
+                    detail,
+                )
+            };
+            let blocker = match &outcome {
+                Ok(blockers) => blockers
+                    .get(&topic)
+                    .map(|reason| difference(reason.clone()).with_known_cause()),
+                // The election of a controller passes, so this is reported only if it lasts.
+                Err(error) => Some(difference(format!(
+                    "{} does not validate config changes ({}); check that its controller is \
+                     available",
+                    self.switcher.destination_name(),
+                    chain(&**error)
+                ))),
+            };
+
+            if let Some(&state_epoch) = epochs.get(&topic) {
+                self.results.insert(
+                    topic,
+                    Validation {
+                        at: Instant::now(),
+                        state_epoch,
+                        blocker,
+                    },
+                );
+            }
+        }
+    }
+}

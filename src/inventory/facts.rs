@@ -1,0 +1,64 @@
+//! The first facts about a cluster, as plain values. Must not hold a connection.
+
+use std::sync::Arc;
+
+use truemirror_domain::seen::Seen;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Leaders, Metadata, TopicMetadata};
+use truemirror_kafka::membership::described::DescribedMember;
+
+use super::access::Access;
+
+pub struct ClusterFacts {
+    /// The cluster in a sentence.
+    pub name: String,
+    pub bootstrap_servers: Vec<String>,
+    pub tools: Tools,
+    /// `None` until the cluster has responded for the first time.
+    pub cluster_id: Option<Arc<str>>,
+    /// Its address now leads to a cluster with another id.
+    pub is_replaced: bool,
+    /// The response to the first request, which may have named only a few topics.
+    pub contact: Seen<Arc<Metadata>>,
+    pub listing: Seen<Arc<Metadata>>,
+    /// The topics that the cluster had when it last responded.
+    pub last_listing: Arc<Leaders>,
+    /// The processes of truemirror at this cluster.
+    pub members: Seen<Vec<DescribedMember>>,
+    pub access: Seen<Access>,
+}
+
+impl ClusterFacts {
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// All topics; `None` if they are unknown.
+    pub fn metadata(&self) -> Option<&Metadata> {
+        self.listing.value().map(Arc::as_ref)
+    }
+
+    /// The id of a topic that the cluster has listed.
+    pub fn topic_id(&self, topic: &str) -> Option<TopicId> {
+        self.metadata()?.id_of(topic)
+    }
+
+    /// True if the cluster has listed its topics, and this one is not among them.
+    pub fn lacks_topic(&self, topic: &str) -> bool {
+        self.listing.is_known() && self.topic_id(topic).is_none()
+    }
+
+    pub fn listed_topic(&self, topic: &str) -> Option<&TopicMetadata> {
+        let listed = self.metadata()?.topics.get(topic);
+        listed.filter(|listed| !listed.partitions.is_empty())
+    }
+
+    pub fn listed_partitions(&self, topic: &Arc<str>) -> Vec<TopicPartition> {
+        let listed = self.listed_topic(topic).into_iter();
+        let indexes = listed.flat_map(|listed| listed.partitions.keys());
+        indexes
+            .map(|index| TopicPartition::of(topic, *index))
+            .collect()
+    }
+}

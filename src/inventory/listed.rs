@@ -1,0 +1,52 @@
+//! A cluster that has listed its topics, for commands that cannot work without that list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::seen::{Seen, Unread};
+use truemirror_kafka::cluster::{Cluster, ClusterError, Metadata, Topics};
+
+use super::states::read_states;
+
+pub struct Listed {
+    pub cluster: Cluster,
+    /// The time limit of each step that asks the cluster.
+    pub time_limit: Duration,
+    pub listing: Arc<Metadata>,
+}
+
+impl Listed {
+    /// Lists these topics. The cluster's own timeouts limit this first request.
+    pub async fn list(
+        cluster: &Cluster,
+        topics: Topics,
+        time_limit: Duration,
+    ) -> Result<Self, ClusterError> {
+        let listing = cluster.refresh(topics).await?;
+        Ok(Self {
+            cluster: cluster.clone(),
+            time_limit,
+            listing,
+        })
+    }
+
+    /// The cluster in a sentence.
+    pub fn name(&self) -> &str {
+        self.cluster.name()
+    }
+
+    /// The content of the state topic with this name.
+    pub async fn states(&self, state_topic: &str) -> Seen<ReadModel> {
+        read_states(&self.cluster, &self.listing, state_topic, self.time_limit).await
+    }
+
+    /// Like [`Self::states`], for a caller to which a cluster without a state topic has no states.
+    pub async fn states_or_empty(&self, state_topic: &str) -> Result<ReadModel, Unread> {
+        match self.states(state_topic).await {
+            Seen::Is(states) => Ok(states),
+            Seen::Absent => Ok(ReadModel::default()),
+            Seen::Unknown(cause) => Err(cause),
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! The facts as one mirror sees them: the argument of every rule. Must not make a finding.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use truemirror_coordinator::{Earlier, PairRecords, ReadModel};
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::migration::acls::ActiveTopics;
+use truemirror_domain::seen::Unread;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::finished::Finished;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_inventory::ClusterFacts;
+
+use super::details::Details;
+use super::situation::{Measured, Pair, Setup, Situation};
+
+/// The processes of the other site are not asked.
+static UNMEASURED: Measured = Measured {
+    observations: Observations::new(),
+    jobs: None,
+    is_regular_look: false,
+};
+
+static NO_DETAILS: Details = Details::NOT_ASKED;
+
+/// One mirror of either site during an inspection. "Source" and "destination" are those of this
+/// mirror, so the view of the pair has them the other way round.
+#[derive(Clone, Copy)]
+pub(crate) struct MirrorFacts<'v> {
+    pub(crate) situation: &'v Situation,
+    pub(crate) setup: &'v Setup,
+    pub(crate) details: &'v Details,
+    pub(crate) mirror: &'v Arc<str>,
+    /// False for the mirror at the other site of a pair.
+    pub(crate) is_local: bool,
+    /// The state topic of the destination, which has the records of this mirror.
+    pub(crate) states: &'v ReadModel,
+    /// The state topic of the source, which has the records of the pair.
+    pub(crate) pair_states: Option<&'v ReadModel>,
+    pub(crate) pairing: Option<PairRecords<'v>>,
+    /// The plan of a mirror that has a pair.
+    pub(crate) plan: Option<&'v Plan>,
+    /// Empty for the mirror at the other site, whose processes are not asked.
+    pub(crate) measured: &'v Measured,
+    pub(crate) source: &'v ClusterFacts,
+    pub(crate) destination: &'v ClusterFacts,
+    /// The topics that clients use at the source.
+    pub(crate) active_at_source: &'v BTreeSet<Arc<str>>,
+    /// The topics that clients use at the destination.
+    pub(crate) active_at_destination: &'v BTreeSet<Arc<str>>,
+    /// The topics that clients may use at both clusters.
+    pub(crate) conflicts: &'v BTreeSet<Arc<str>>,
+}
+
+impl<'v> MirrorFacts<'v> {
+    /// The mirror of this site, before any details are read.
+    pub(crate) fn local(situation: &'v Situation) -> Self {
+        let pair = situation.pair.as_ref();
+        let records = |Pair { local, .. }: &'v Pair| {
+            PairRecords::new(
+                &local.names,
+                local.plan.link,
+                &situation.states,
+                situation.upstream.model(),
+            )
+        };
+
+        Self {
+            situation,
+            setup: &situation.setup,
+            details: &NO_DETAILS,
+            mirror: &situation.mirror,
+            is_local: true,
+            states: &situation.states,
+            pair_states: pair.map(|pair| &pair.remote_states),
+            pairing: pair.map(records),
+            plan: pair.map(|pair| &pair.local.plan),
+            measured: &UNMEASURED,
+            source: &situation.clusters.source,
+            destination: &situation.clusters.destination,
+            active_at_source: &situation.active.source,
+            active_at_destination: &situation.active.destination,
+            conflicts: &situation.conflicts,
+        }
+    }
+
+    /// The mirror at the other site of a pair.
+    pub(crate) fn remote(situation: &'v Situation) -> Option<Self> {
+        let Pair {
+            remote,
+            remote_states,
+            ..
+        } = situation.pair.as_ref()?;
+        let records = PairRecords::new(
+            &remote.names,
+            remote.plan.link,
+            remote_states,
+            Some(&situation.states),
+        );
+
+        Some(Self {
+            pairing: Some(records),
+            plan: Some(&remote.plan),
+            ..Self::local(situation).reversed(&remote.names.mirror, remote_states)
+        })
+    }
+
+    pub(crate) const fn with(self, details: &'v Details) -> Self {
+        Self { details, ..self }
+    }
+
+    /// A `mirror` in the opposite direction, with the state topic of this source. It has no
+    /// details.
+    pub(crate) fn reversed(self, mirror: &'v Arc<str>, states: &'v ReadModel) -> Self {
+        Self {
+            mirror,
+            is_local: false,
+            details: &NO_DETAILS,
+            states,
+            pair_states: Some(self.states),
+            source: self.destination,
+            destination: self.source,
+            active_at_source: self.active_at_destination,
+            active_at_destination: self.active_at_source,
+            ..self
+        }
+    }
+
+    /// `None` for a topic that is not mirrored, or that has no single active cluster.
+    pub(crate) fn active_side_of(&self, topic: &str) -> Option<Side> {
+        let active = BySide {
+            source: self.active_at_source,
+            destination: self.active_at_destination,
+        };
+        Side::BOTH
+            .into_iter()
+            .find(|side| active[*side].contains(topic))
+    }
+
+    /// True if a switch would use this mirror, and false if the mirror stands by. In a pair, the
+    /// verdict on such a mirror has the findings that are about both.
+    pub(crate) fn leads(&self) -> bool {
+        let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
+        has_topics || (self.active_at_destination.is_empty() && self.is_local)
+    }
+
+    /// The topics that this mirror or its pair has recorded as finished.
+    pub(crate) fn finished(&self) -> Finished {
+        let own = self.states.finished(self.mirror);
+        let follows_pair = self.is_local || self.plan.is_some_and(|plan| plan.link == Link::Mutual);
+        let pairing = self.pairing.filter(|_| follows_pair);
+
+        let mut finished = pairing
+            .map(PairRecords::finished_by_pair)
+            .unwrap_or_default();
+        finished.topics.extend(own.topics);
+        finished.is_whole_mirror |= own.is_whole_mirror;
+        finished
+    }
+
+    /// The state topic on one cluster, if truemirror reads one there.
+    pub(crate) fn states_on(&self, side: Side) -> Option<&'v ReadModel> {
+        match side {
+            Side::Source => self.pair_states.or_else(|| self.situation.upstream.model()),
+            Side::Destination => Some(self.states),
+        }
+    }
+
+    /// Asks both state topics what earlier mirrors did.
+    pub(crate) fn ask_earlier<T>(&self, ask: impl FnOnce(&Earlier<'_>) -> T) -> T {
+        let destination_id = self.destination.cluster_id.clone();
+        ask(&Earlier {
+            mirror: self.mirror,
+            here: self.states,
+            there: self.pair_states.zip(destination_id.as_ref()),
+        })
+    }
+
+    pub(crate) const fn cluster(&self, side: Side) -> &'v ClusterFacts {
+        match side {
+            Side::Source => self.source,
+            Side::Destination => self.destination,
+        }
+    }
+
+    pub(crate) fn names(&self) -> BySide<&str> {
+        BySide::from_fn(|side| self.cluster(side).name())
+    }
+
+    /// The ids of a topic in the listings; zero where a cluster does not list it.
+    pub(crate) fn topic_ids(&self, topic: &str) -> BySide<TopicId> {
+        BySide {
+            source: self.source.topic_id(topic).unwrap_or_default(),
+            destination: self.destination.topic_id(topic).unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn active_topics(&self) -> ActiveTopics {
+        match self.plan {
+            Some(plan) => plan.active_topics(),
+            None => self
+                .states
+                .active_topics(self.mirror, &self.setup.mirror.topics.filter.prefix),
+        }
+    }
+
+    /// The ACLs that this mirror or its pair has recorded.
+    pub(crate) fn copied_acls(&self) -> BTreeSet<AclRule> {
+        let mut copied = self.states.copied_acls(self.mirror);
+        if let Some((pairing, states)) = self.pairing.zip(self.pair_states) {
+            copied.extend(states.copied_acls(&pairing.names.pair));
+        }
+        copied
+    }
+
+    pub(crate) fn pair_record(&self, name: &Arc<str>) -> Option<TopicValue> {
+        self.pair_states?.topic(&self.pairing?.names.pair, name)
+    }
+
+    /// False during the first copy of a topic, which has never been under its own retention. Such a
+    /// copy cannot start above its source without being FAILED.
+    pub(crate) fn may_have_been_writable(&self, topic: &Arc<str>) -> bool {
+        let history = self
+            .states
+            .history(&MirrorPartition::new(self.mirror, topic, 0));
+        history.is_none_or(|history| history.round > 1 || history.log_end.is_some())
+    }
+
+    pub(crate) fn state_of(&self, partition: &TopicPartition) -> PartitionState {
+        let key = MirrorPartition::new(self.mirror, &partition.topic, partition.partition);
+        self.states.partition(&key).unwrap_or_default().state
+    }
+
+    pub(crate) fn link(&self) -> Option<Link> {
+        self.plan.map(|plan| plan.link)
+    }
+
+    pub(crate) fn has_prefix(&self) -> bool {
+        !self.setup.mirror.topics.filter.prefix.is_empty()
+    }
+
+    /// The offset at which `mirror.topics.start` began a copy, or 0.
+    pub(crate) fn configured_start(&self, name: &TopicPartition) -> i64 {
+        self.states.first_offset(name, self.topic_ids(&name.topic))
+    }
+
+    /// From the log start offset to the high watermark.
+    pub(crate) fn log(
+        &self,
+        side: Side,
+        name: &TopicPartition,
+    ) -> Result<RangeInclusive<i64>, Unread> {
+        match side {
+            Side::Source => self
+                .details
+                .originals
+                .require(name)
+                .map(|log| log.log_start..=log.high_watermark),
+            Side::Destination => self.details.copies.require(name).cloned(),
+        }
+    }
+
+    /// The high watermarks of a topic. A topic that the cluster does not have has none.
+    pub(crate) fn end_offsets(
+        &self,
+        side: Side,
+        topic: &Arc<str>,
+    ) -> Result<OffsetsByPartition, Unread> {
+        let partitions = self.partitions(side, topic)?.into_iter();
+        partitions
+            .map(|name| Ok((name.partition, *self.log(side, &name)?.end())))
+            .collect()
+    }
+
+    /// The listed partitions of a topic. An unreachable cluster has its own finding, so it counts
+    /// as not asked.
+    pub(crate) fn partitions(
+        &self,
+        side: Side,
+        topic: &Arc<str>,
+    ) -> Result<Vec<TopicPartition>, Unread> {
+        let cluster = self.cluster(side);
+        let listing = cluster.metadata().ok_or(Unread::NotAsked)?;
+
+        match listing.topics.get(topic) {
+            Some(listed) if listed.partitions.is_empty() && !cluster.lacks_topic(topic) => {
+                Err(Unread::Incomplete(format!(
+                    "{} did not report the partitions of {topic}: {}",
+                    cluster.name(),
+                    listed.error
+                )))
+            }
+            Some(_) | None => Ok(cluster.listed_partitions(topic)),
+        }
+    }
+
+    pub(crate) fn config(
+        &self,
+        side: Side,
+        topic: &Arc<str>,
+        key: &'static str,
+    ) -> Result<i64, Unread> {
+        self.details.configs[side]
+            .require(&(Arc::clone(topic), key))
+            .copied()
+    }
+}
+
+pub(crate) fn sum_of_ends(ends: &OffsetsByPartition) -> i64 {
+    ends.values().copied().fold(0, i64::saturating_add)
+}

@@ -1,0 +1,86 @@
+//! The facts with which every inspection begins: the configuration, both listings, both state
+//! topics, and the active cluster of each topic.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
+use truemirror_domain::comparison::JobReads;
+use truemirror_domain::failback::pair_words::Names;
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_inventory::ClusterFacts;
+
+use crate::depth::Depth;
+
+pub(crate) type TopicNames = BTreeSet<Arc<str>>;
+
+/// The configuration of this site.
+pub(crate) struct Setup {
+    pub(crate) mirror: Mirror,
+    /// The Kafka group of truemirror's processes.
+    pub(crate) group: Arc<str>,
+    pub(crate) state_topic: String,
+    /// Whether both sites fence their standby; `None` if the other site has a file of its own.
+    pub(crate) fences_standby: Option<bool>,
+}
+
+impl Setup {
+    pub(crate) fn new(config: &Config, mirror: &Mirror) -> Self {
+        let fences_standby = mirror.policy.fence_standby || mirror.read_only == ReadOnlyPolicy::Acl;
+        Self {
+            mirror: mirror.clone(),
+            group: config.group.id.as_str().into(),
+            state_topic: config.state.topic.clone(),
+            fences_standby: config.other_site.is_some().then_some(fences_standby),
+        }
+    }
+}
+
+/// The facts about a mirror that only its running process has.
+#[derive(Debug, Default)]
+pub struct Measured {
+    /// Without them, a loss has no time.
+    pub observations: Observations,
+    /// `None` unless the process coordinates the mirror.
+    pub jobs: Option<JobReads>,
+    /// The coordinator searches for new differences, so it reads all groups that may have one.
+    pub is_regular_look: bool,
+}
+
+/// Both clusters at one time. The sides are those of this site's mirror.
+pub(crate) struct Situation {
+    pub(crate) setup: Arc<Setup>,
+    pub(crate) depth: Depth,
+    /// False for a command that reads the clusters itself.
+    pub(crate) is_in_process: bool,
+    pub(crate) mirror: Arc<str>,
+    pub(crate) clusters: BySide<ClusterFacts>,
+    /// A snapshot of the destination's state topic.
+    pub(crate) states: ReadModel,
+    /// A snapshot of the source's state topic.
+    pub(crate) upstream: Upstream,
+    /// The clusters whose state topic is not known to be read to its end.
+    pub(crate) unread: Vec<Side>,
+    pub(crate) selector: TopicSelector,
+    pub(crate) pair: Option<Pair>,
+    pub(crate) active: BySide<TopicNames>,
+    /// The topics that clients may use on both clusters.
+    pub(crate) conflicts: TopicNames,
+}
+
+/// Both mirrors of a pair, planned from the same listings.
+pub(crate) struct Pair {
+    pub(crate) local: PairedMirror,
+    pub(crate) remote: PairedMirror,
+    /// The state topic of the other site; empty if its records do not count.
+    pub(crate) remote_states: ReadModel,
+}
+
+pub(crate) struct PairedMirror {
+    pub(crate) names: Names,
+    pub(crate) plan: Plan,
+}

@@ -1,0 +1,45 @@
+//! The connections and the live state topics behind an inspection. No rule can reach them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_coordinator::{Handle, Pairing, ReadModel, Upstream};
+use truemirror_domain::side::BySide;
+use truemirror_inventory::ClusterReader;
+use truemirror_kafka::cluster::Cluster;
+
+pub(crate) type Readers<'c> = BySide<ClusterReader<'c>>;
+
+/// The sides are those of this site's mirror.
+pub(crate) struct Connections {
+    pub(crate) names: BySide<String>,
+    pub(crate) clusters: BySide<Cluster>,
+    /// The state topic of the destination.
+    pub(crate) states: ReadModel,
+    /// The same state topic, if a process follows it.
+    pub(crate) process_states: Option<Handle>,
+    /// The state topic of the source.
+    pub(crate) upstream: Upstream,
+    pub(crate) pairing: Option<Arc<Pairing>>,
+}
+
+impl Connections {
+    pub(crate) fn readers(&self, time_limit: Duration) -> Readers<'_> {
+        self.clusters.as_ref().map(|cluster| ClusterReader {
+            cluster,
+            time_limit,
+        })
+    }
+
+    /// The state topic of the source is empty unless it has records of a pair.
+    pub(crate) fn state_topics(&self) -> BySide<ReadModel> {
+        let of_pair = self
+            .pairing
+            .as_ref()
+            .and_then(|pairing| pairing.records().there);
+        BySide {
+            source: of_pair.cloned().unwrap_or_default(),
+            destination: self.states.clone(),
+        }
+    }
+}

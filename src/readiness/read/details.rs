@@ -1,0 +1,284 @@
+//! Reads the details that one report needs. Each step asks the rules what they want, given the
+//! facts so far.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_coordinator::{Pairing, ReadModel};
+use truemirror_domain::access::authorizer::Settings;
+use truemirror_domain::failover::forecast::Uncopied;
+use truemirror_domain::seen::{Readings, Seen};
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::finished::Finished;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_domain::topics::size_limit::RETENTION_BYTES;
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::TopicConfig;
+
+use super::connections::{Connections, Readers};
+use super::logs::{read_groups, read_logs, read_positions};
+use super::own_records::count_own_records;
+use super::records::{read_expiry, read_writers};
+use super::rescue_topics::read_rescue_topics;
+use crate::depth::Depth;
+use crate::facts::details::Details;
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::loss::{Effort, LossMeter};
+use crate::rules::applications::application_topics;
+use crate::rules::comparison::log_differences;
+use crate::rules::finish::leftovers::finished_limits;
+use crate::rules::finish::rescued::listed_rescue_topics;
+use crate::rules::foreign_writes::unexplained_records;
+use crate::rules::hidden_topics::names_to_probe;
+use crate::rules::mirror::{has_findings, why_unjudged};
+use crate::rules::processes::processes;
+use crate::rules::rights::needs_authorizer_settings;
+use crate::rules::standby_start::missing_first_offsets;
+use crate::rules::topics::{TopicSurvey, survey_topics};
+use crate::rules::wanted::{wanted_configs, wanted_deletions, wanted_rescue_topics};
+
+/// The most time that a verdict spends on reading records. The page asks every few seconds.
+const READING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Reads for one mirror of either site, with the sides of that mirror.
+pub(crate) struct DetailReader<'r> {
+    /// The facts before any details.
+    facts: MirrorFacts<'r>,
+    readers: Readers<'r>,
+    /// Unlike the snapshots in `facts`, these have the newest records.
+    live_states: BySide<ReadModel>,
+    pairing: Option<&'r Pairing>,
+}
+
+impl<'r> DetailReader<'r> {
+    pub(crate) fn new(
+        connections: &'r Connections,
+        facts: MirrorFacts<'r>,
+        time_limit: Duration,
+    ) -> Self {
+        let mut readers = connections.readers(time_limit);
+        let mut live_states = connections.state_topics();
+        if !facts.is_local {
+            readers = readers.reversed();
+            live_states = live_states.reversed();
+        }
+
+        Self {
+            facts,
+            readers,
+            live_states,
+            pairing: connections.pairing.as_deref(),
+        }
+    }
+
+    #[truemirror_host::boxed]
+    pub(crate) async fn for_verdict(&self) -> (TopicSurvey, Details) {
+        let Self { facts, readers, .. } = self;
+        let mut details = Details::NOT_ASKED;
+        if !has_findings(facts) {
+            return (TopicSurvey::default(), details);
+        }
+        if why_unjudged(facts).is_some() {
+            let conflicts = BySide::from_fn(|_| facts.conflicts.clone());
+            read_logs(readers, facts, conflicts, &mut details).await;
+            return (TopicSurvey::default(), details);
+        }
+
+        let survey = self.read_topics(&mut details).await;
+        let configs = BySide::from_fn(|side| wanted_configs(facts, &survey, side));
+        ((), details.configs, details.authorizers) = tokio::join!(
+            read_positions(readers, facts, &survey, &mut details),
+            self.read_configs(configs),
+            self.read_authorizers(&survey),
+        );
+
+        self.read_records(&survey, &mut details).await;
+        if facts.situation.depth >= Depth::Lag {
+            details.uncopied = self.measure_loss(&survey, &details).await;
+        }
+        (survey, details)
+    }
+
+    pub(crate) async fn for_last_look(&self, survey: &TopicSurvey) -> Details {
+        let mut details = Details::NOT_ASKED;
+        read_positions(&self.readers, &self.facts, survey, &mut details).await;
+        details
+    }
+
+    pub(crate) async fn for_applications(&self) -> Details {
+        let Self { facts, readers, .. } = self;
+        let is_selected = |group: &str| facts.setup.mirror.groups.filter.matches(group);
+
+        let mut details = Details::NOT_ASKED;
+        details.groups = read_groups(readers, facts, &is_selected).await;
+        read_logs(
+            readers,
+            facts,
+            BySide::from_fn(|_| application_topics(facts)),
+            &mut details,
+        )
+        .await;
+        details
+    }
+
+    #[truemirror_host::boxed]
+    pub(crate) async fn for_finish(&self, finished: &Finished) -> Details {
+        let Self { facts, readers, .. } = self;
+        let mut details = Details::NOT_ASKED;
+        if finished.is_whole_mirror {
+            details.groups = read_groups(readers, facts, &is_of_drill).await;
+        }
+
+        let limits = BySide::from_fn(|side| {
+            finished_limits(facts, finished, side)
+                .into_keys()
+                .map(|topic| (topic, RETENTION_BYTES))
+                .collect()
+        });
+        details.configs = self.read_configs(limits).await;
+
+        let rescued = BySide::from_fn(|side| {
+            listed_rescue_topics(facts.cluster(side), |topic| finished.has(topic))
+        });
+        let topics = BySide::from_fn(|side| {
+            finished
+                .active_on(side.other())
+                .chain(rescued[side].keys())
+                .cloned()
+                .collect()
+        });
+        read_logs(readers, facts, topics, &mut details).await;
+
+        for side in Side::BOTH {
+            details.rescue_topics[side] =
+                read_rescue_topics(readers, &facts.with(&details), side, rescued[side].clone())
+                    .await;
+        }
+        details
+    }
+
+    async fn read_topics(&self, details: &mut Details) -> TopicSurvey {
+        details.visibility = self
+            .readers
+            .source
+            .visibility(names_to_probe(&self.facts))
+            .await;
+        let survey = survey_topics(&self.facts.with(details));
+
+        details.outdated_topics = self.outdated_among(survey.without_original()).await;
+        if details.outdated_topics.is_empty() {
+            survey
+        } else {
+            survey_topics(&self.facts.with(details))
+        }
+    }
+
+    /// Those of `topics` whose mirroring may have stopped or started since the snapshot.
+    async fn outdated_among(&self, topics: BTreeSet<&Arc<str>>) -> TopicNames {
+        let has_newest_records = match self.pairing {
+            Some(pairing) if !self.facts.is_local && !topics.is_empty() => {
+                pairing.read_to_end().await
+            }
+            Some(_) | None => true,
+        };
+
+        let outdated = topics
+            .into_iter()
+            .filter(|topic| !has_newest_records || self.has_changed(topic));
+        outdated.cloned().collect()
+    }
+
+    fn has_changed(&self, topic: &Arc<str>) -> bool {
+        let is_mirrored = |states: &ReadModel| {
+            states
+                .topic(self.facts.mirror, topic)
+                .is_some_and(|record| record.desired != DesiredState::Stopped)
+        };
+        is_mirrored(self.facts.states) != is_mirrored(&self.live_states.destination)
+    }
+
+    async fn read_configs(
+        &self,
+        wanted: BySide<Vec<TopicConfig>>,
+    ) -> BySide<Readings<TopicConfig, i64>> {
+        let (source, destination) = tokio::join!(
+            self.readers.source.config_numbers(wanted.source),
+            self.readers.destination.config_numbers(wanted.destination),
+        );
+        BySide {
+            source,
+            destination,
+        }
+    }
+
+    async fn read_authorizers(&self, survey: &TopicSurvey) -> BySide<Seen<Settings>> {
+        if !needs_authorizer_settings(&self.facts, &survey.moving) {
+            return BySide::from_fn(|_| Seen::NOT_ASKED);
+        }
+
+        let (source, destination) = tokio::join!(
+            self.readers.source.authorizer_settings(),
+            self.readers.destination.authorizer_settings()
+        );
+        BySide {
+            source,
+            destination,
+        }
+        .map(Seen::from)
+    }
+
+    /// The reads that depend on the offsets of the logs. A healthy mirror needs none of them.
+    #[truemirror_host::boxed]
+    async fn read_records(&self, survey: &TopicSurvey, details: &mut Details) {
+        let Self { facts, readers, .. } = self;
+        let of_logs = log_differences(&facts.with(details), &survey.moving);
+
+        // The clients of a topic that has just been stopped are meant to write there.
+        let mut unexplained = unexplained_records(facts, &of_logs);
+        unexplained.retain(|(name, _)| !self.has_changed(&name.topic));
+        details.foreign_writes = read_writers(readers.destination, facts, unexplained).await;
+        details.expired_starts =
+            read_expiry(readers.source, missing_first_offsets(facts, &of_logs)).await;
+
+        for side in Side::BOTH {
+            let deletable = wanted_deletions(&facts.with(details), survey, &of_logs, side);
+            details.own_records[side] = count_own_records(readers, facts, side, deletable).await;
+
+            let rescued = wanted_rescue_topics(facts, side);
+            details.rescue_topics[side] =
+                read_rescue_topics(readers, &facts.with(details), side, rescued).await;
+        }
+    }
+
+    async fn measure_loss(
+        &self,
+        survey: &TopicSurvey,
+        details: &Details,
+    ) -> BTreeMap<TopicPartition, Uncopied> {
+        let facts = &self.facts;
+        let Some(destination_listing) = facts.destination.metadata() else {
+            return BTreeMap::new();
+        };
+
+        let time_limit = self.readers.source.time_limit;
+        let meter = LossMeter {
+            mirror: facts.mirror,
+            states: &self.live_states.destination,
+            pair_states: self.pairing.map(|_| &self.live_states.source),
+            clusters: self.readers.map(|reader| reader.cluster),
+            destination_listing,
+            has_process: processes(facts).is_some_and(|processes| !processes.is_empty()),
+            observations: &facts.measured.observations,
+            effort: Effort::Estimate,
+            response_timeout: time_limit,
+            reading_timeout: READING_TIMEOUT.min(time_limit),
+        };
+
+        let mut originals = details.originals.known().clone();
+        originals.retain(|name, _| survey.moving.contains(&name.topic));
+        meter.measure(details.copies.known(), &originals).await
+    }
+}

@@ -1,0 +1,74 @@
+//! Makes sure that a verdict rests on the newest records of both state topics. A process that has
+//! missed a failover would count the loss of the wrong direction. Must not read a record itself.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_inventory::ClusterFacts;
+
+use super::connections::Connections;
+
+/// The longest wait for the records of a state topic.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+impl Connections {
+    /// The clusters that answer, and whose state topic is not known to be read to its end.
+    pub(crate) async fn read_newest_states(
+        &self,
+        facts: &BySide<ClusterFacts>,
+        time_limit: Duration,
+    ) -> Vec<Side> {
+        let limit = TIMEOUT.min(time_limit);
+        let (has_destination, has_source) = tokio::join!(
+            self.read_destination_states(&facts.destination, limit),
+            self.read_source_states(&facts.source, limit),
+        );
+
+        let mut unread = Vec::new();
+        if !has_destination {
+            unread.push(Side::Destination);
+        }
+        if !has_source {
+            unread.push(Side::Source);
+        }
+        unread
+    }
+
+    async fn read_destination_states(&self, facts: &ClusterFacts, limit: Duration) -> bool {
+        // A command without a process has just read both topics.
+        let Some(states) = &self.process_states else {
+            return true;
+        };
+        if facts.listing.is_unknown() {
+            return states.model().is_loaded();
+        }
+        repeat_for(limit, || states.read_to_end(limit)).await
+    }
+
+    async fn read_source_states(&self, facts: &ClusterFacts, limit: Duration) -> bool {
+        let (Some(pairing), Some(_)) = (&self.pairing, facts.metadata()) else {
+            return true;
+        };
+        if self.process_states.is_none() {
+            return pairing.link() != Link::Unreadable;
+        }
+        repeat_for(limit, || pairing.read_to_end()).await
+    }
+}
+
+/// True if an attempt succeeds within `limit`.
+async fn repeat_for<F: Future<Output = bool> + Send>(
+    limit: Duration,
+    attempt: impl Fn() -> F + Send + Sync,
+) -> bool {
+    let attempts = async {
+        while !attempt().await {
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    timeout(limit, Box::pin(attempts)).await.is_ok()
+}

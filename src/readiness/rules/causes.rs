@@ -1,0 +1,486 @@
+//! Decides why one topic is not ready for a switch. Must not send a request, nor word a finding.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::planner::{Act, WaitCause};
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::side::BySide;
+use truemirror_domain::standing::TopicObstacle;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::logs::lacks_partition;
+use truemirror_kafka::cluster::Metadata;
+use truemirror_wire::reason_text;
+
+/// Why a topic is not ready. Findings of the same severity have this order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum UnreadyCause {
+    /// A partition is FAILED, for a reason with this code.
+    Failed(Option<String>),
+    /// truemirror cannot prepare the topic, for a reason with this code.
+    Unprepared(Option<String>),
+    /// The FAILED partitions wait for a repair that needs no operator.
+    Repairing,
+    /// Another mirror has the topic, or has left it to its clients.
+    Refused(TopicObstacle),
+    /// The pair does not know which topic is the original.
+    NoActiveCluster,
+    /// The original is deleted, and its copy is still there.
+    SourceGone,
+    /// The same, but the source has a new topic of that name.
+    SourceRecreated,
+    /// The source has the topic as a copy, whose original somebody has deleted.
+    OnlyCopy,
+    /// Only the source has the topic, and the source is the standby.
+    OnlyAtStandby,
+    /// Both clusters have lost or replaced the topic.
+    Ended,
+    TooManyPartitions,
+    Paused,
+    /// A partition is not MIRRORING yet.
+    NotCopied,
+}
+
+#[derive(Debug)]
+pub(crate) struct Problem {
+    pub(crate) cause: UnreadyCause,
+    /// The words about the first partition with this cause, if the cause is about partitions.
+    pub(crate) detail: String,
+    /// The reason of that partition, if it is FAILED.
+    pub(crate) reason: Reason,
+}
+
+impl From<UnreadyCause> for Problem {
+    fn from(cause: UnreadyCause) -> Self {
+        Self {
+            cause,
+            detail: String::new(),
+            reason: Reason::default(),
+        }
+    }
+}
+
+/// What the plan of a pair means for the switch of one topic.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum PlannedRole {
+    /// The topic would move with a switch.
+    Moves,
+    /// The topic is not copied, for this cause.
+    Stuck(UnreadyCause),
+    /// The plan adds nothing to the direction of the topic.
+    Unchanged,
+}
+
+impl PlannedRole {
+    pub(crate) fn of(act: Act, direction: Direction, phase: Phase, mirror_leads: bool) -> Self {
+        let may_belong_to_source = direction == Direction::Open && phase == Phase::New;
+        match act {
+            Act::Copy | Act::Claim | Act::Wait(WaitCause::OldView) => Self::Moves,
+            // A topic that may belong to the source must not pass for ready.
+            Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) if may_belong_to_source => {
+                Self::Moves
+            }
+            Act::Wait(WaitCause::NoActiveCluster) if mirror_leads => {
+                Self::Stuck(UnreadyCause::NoActiveCluster)
+            }
+            Act::Wait(WaitCause::Deleted) => Self::Stuck(UnreadyCause::OnlyCopy),
+            Act::Wait(WaitCause::OnlyAtStandby) => Self::Stuck(UnreadyCause::OnlyAtStandby),
+            Act::Release | Act::Wait(_) => Self::Unchanged,
+        }
+    }
+}
+
+/// What both clusters and both state topics say about one topic.
+pub(crate) struct TopicFacts<'f> {
+    pub(crate) mirror: &'f Arc<str>,
+    pub(crate) name: &'f Arc<str>,
+    /// The record of the mirror, if the mirror has the topic.
+    pub(crate) record: Option<&'f TopicValue>,
+    /// The record of the pair.
+    pub(crate) pair_record: Option<&'f TopicValue>,
+    /// The states of all partitions of the mirror.
+    pub(crate) partitions: &'f BTreeMap<MirrorPartition, PartitionValue>,
+    /// Why truemirror cannot prepare the topic. No partition stores such a failure.
+    pub(crate) preparation_error: Option<&'f Reason>,
+    /// `None` for a cluster whose topics are unknown.
+    pub(crate) listings: BySide<Option<&'f Metadata>>,
+}
+
+impl TopicFacts<'_> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        if self.source_lacks_topic() {
+            // Only a topic that a record knows may be called a copy: the remedy deletes it.
+            let is_copy = self.record.is_some() || self.pair_knows_destination_topic();
+            return is_copy.then(|| UnreadyCause::SourceGone.into());
+        }
+
+        let failure = self.first_failure();
+        let owner_saw_new_source = failure
+            .as_ref()
+            .is_some_and(|failure| failure.reason.is(Code::SourceTopicRecreated));
+        if owner_saw_new_source || self.source_has_other_topic() {
+            return Some(UnreadyCause::SourceRecreated.into());
+        }
+
+        let is_paused = self
+            .record
+            .is_some_and(|record| record.desired == DesiredState::Paused);
+        if is_paused {
+            return Some(UnreadyCause::Paused.into());
+        }
+        if self.copy_has_more_partitions() {
+            return Some(UnreadyCause::TooManyPartitions.into());
+        }
+
+        failure
+            .or_else(|| self.failed_preparation())
+            .or_else(|| self.first_uncopied_partition())
+    }
+
+    fn failed_preparation(&self) -> Option<Problem> {
+        let reason = self.preparation_error?;
+        Some(Problem {
+            cause: UnreadyCause::Unprepared(reason.code_name().map(str::to_owned)),
+            detail: self.key(0).partition.to_string(),
+            reason: reason.clone(),
+        })
+    }
+
+    fn key(&self, index: i32) -> MirrorPartition {
+        MirrorPartition::new(self.mirror, self.name, index)
+    }
+
+    fn source_lacks_topic(&self) -> bool {
+        let listing = self.listings.source;
+        listing.is_some_and(|listing| listing.id_of(self.name).is_none())
+    }
+
+    /// The source of the pair is the destination of this mirror.
+    fn pair_knows_destination_topic(&self) -> bool {
+        let topic_id = self
+            .listings
+            .destination
+            .and_then(|listing| listing.id_of(self.name));
+        self.pair_record
+            .is_some_and(|record| topic_id == Some(record.source_topic_id))
+    }
+
+    fn source_has_other_topic(&self) -> bool {
+        let Some((record, listing)) = self.record.zip(self.listings.source) else {
+            return false;
+        };
+
+        // Until its next hold or repair, a record has the ids of an earlier turn.
+        let has_current_ids = !record.was_with_clients() || record.recreating.is_some();
+        has_current_ids && is_gone(record.source_topic_id, listing.id_of(self.name))
+    }
+
+    fn copy_has_more_partitions(&self) -> bool {
+        let counts = self.listings.map(|listing| {
+            let topic = listing.and_then(|listing| listing.topics.get(self.name));
+            topic.map_or(0, |topic| topic.partitions.len())
+        });
+        counts.source > 0 && counts.source < counts.destination
+    }
+
+    /// A partition that needs an operator comes before those that only wait for the repair.
+    fn first_failure(&self) -> Option<Problem> {
+        let partitions = self.partitions.range(self.key(0)..=self.key(i32::MAX));
+        partitions
+            .filter(|(_, value)| value.state == PartitionState::Failed)
+            .map(|(key, value)| self.failure(key, value))
+            .min_by_key(|failure| failure.cause == UnreadyCause::Repairing)
+    }
+
+    fn failure(&self, key: &MirrorPartition, value: &PartitionValue) -> Problem {
+        let text = value.error_message.as_deref();
+        let reason = reason_text::decode(text.unwrap_or("the reason is unknown"));
+
+        // At the end of a repair, a partition has no different offset, and a reason without a code.
+        let is_repaired = reason.label.is_none()
+            && value
+                .divergence
+                .is_some_and(|divergence| divergence.offset < 0);
+        let cause = if is_repaired || reason.is_repaired_unaided() {
+            UnreadyCause::Repairing
+        } else {
+            UnreadyCause::Failed(reason.code_name().map(str::to_owned))
+        };
+
+        Problem {
+            cause,
+            detail: key.partition.to_string(),
+            reason: reason.with_command(self.mirror, self.name),
+        }
+    }
+
+    fn first_uncopied_partition(&self) -> Option<Problem> {
+        let topic = self.listings.source?.topics.get(self.name)?;
+        topic.partitions.keys().find_map(|index| {
+            let value = self.partitions.get(&self.key(*index));
+            let state = value.map(PartitionValue::shown_state).unwrap_or_default();
+            // The processes notice the deletion of a copy only after two listings.
+            let is_missing = self.listings.destination.is_some_and(|listing| {
+                lacks_partition(listing, &TopicPartition::of(self.name, *index))
+            });
+            let is_copied =
+                self.record.is_some() && state == PartitionState::Mirroring && !is_missing;
+            (!is_copied).then(|| Problem {
+                detail: match state {
+                    PartitionState::Unknown | PartitionState::Stopped => {
+                        format!("{}-{index} has not started", self.name)
+                    }
+                    PartitionState::LogTruncation => {
+                        format!("{}-{index} is still being prepared", self.name)
+                    }
+                    PartitionState::Mirroring if is_missing => {
+                        format!("{}-{index} does not exist there", self.name)
+                    }
+                    _ => format!("{}-{index} is {state}", self.name),
+                },
+                ..UnreadyCause::NotCopied.into()
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use PartitionState::{Failed, Mirroring, Paused};
+    use truemirror_domain::types::{LeaderEpoch, TopicId};
+    use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    const ORIGINAL: TopicId = TopicId([1; 16]);
+    const COPY: TopicId = TopicId([2; 16]);
+    const OTHER: TopicId = TopicId([3; 16]);
+
+    fn listing(topic_id: TopicId, partitions: i32) -> Option<Metadata> {
+        let partition = PartitionMetadata {
+            leader: None,
+            leader_epoch: LeaderEpoch(0),
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        let topic = TopicMetadata {
+            topic_id,
+            is_internal: false,
+            error: ErrorCode::NONE,
+            partitions: (0..partitions)
+                .map(|index| (index, partition.clone()))
+                .collect(),
+        };
+        Some(Metadata {
+            topics: [("orders".into(), topic)].into(),
+            ..Metadata::default()
+        })
+    }
+
+    /// The record of a topic whose configs are held.
+    fn record(desired: DesiredState, source_topic_id: TopicId) -> Option<TopicValue> {
+        Some(TopicValue {
+            desired,
+            source_topic_id,
+            restored_configs: vec![("retention.bytes".into(), None)],
+            ..TopicValue::default()
+        })
+    }
+
+    struct Case {
+        record: Option<TopicValue>,
+        pair_record: Option<TopicValue>,
+        states: Vec<PartitionState>,
+        reasons: [Option<&'static str>; 2],
+        source: Option<Metadata>,
+        destination: Option<Metadata>,
+    }
+
+    /// The cause after one change to a topic with two MIRRORING partitions.
+    fn cause_after(change: impl FnOnce(&mut Case)) -> Option<UnreadyCause> {
+        let mut case = Case {
+            record: record(DesiredState::Mirroring, ORIGINAL),
+            pair_record: None,
+            states: vec![Mirroring, Mirroring],
+            reasons: [None; 2],
+            source: listing(ORIGINAL, 2),
+            destination: listing(COPY, 2),
+        };
+        change(&mut case);
+
+        let mirror = &"east".into();
+        let name = &"orders".into();
+        let states = case.states.into_iter().zip(case.reasons);
+        let partitions = (0..).zip(states).map(|(index, (state, reason))| {
+            let value = PartitionValue {
+                state,
+                error_message: reason.map(Arc::from),
+                ..PartitionValue::default()
+            };
+            (MirrorPartition::new(mirror, name, index), value)
+        });
+        let facts = TopicFacts {
+            mirror,
+            name,
+            record: case.record.as_ref(),
+            pair_record: case.pair_record.as_ref(),
+            partitions: &partitions.collect(),
+            preparation_error: None,
+            listings: BySide {
+                source: case.source.as_ref(),
+                destination: case.destination.as_ref(),
+            },
+        };
+        facts.problem().map(|problem| problem.cause)
+    }
+
+    #[test]
+    fn a_topic_is_ready_when_each_partition_of_the_source_is_mirroring() {
+        let cases: [(fn(&mut Case), _); 10] = [
+            (|_| {}, None),
+            (|case| case.source = None, None),
+            (
+                |case| case.source = listing(ORIGINAL, 3),
+                Some(UnreadyCause::NotCopied),
+            ),
+            (|case| case.record = None, Some(UnreadyCause::NotCopied)),
+            (
+                |case| case.destination = Some(Metadata::default()),
+                Some(UnreadyCause::NotCopied),
+            ),
+            (
+                |case| case.states[1] = Paused,
+                Some(UnreadyCause::NotCopied),
+            ),
+            (
+                |case| case.states[1] = Failed,
+                Some(UnreadyCause::Failed(None)),
+            ),
+            (
+                |case| case.record = record(DesiredState::Paused, ORIGINAL),
+                Some(UnreadyCause::Paused),
+            ),
+            (
+                |case| case.destination = listing(COPY, 3),
+                Some(UnreadyCause::TooManyPartitions),
+            ),
+            (
+                |case| case.source = listing(OTHER, 2),
+                Some(UnreadyCause::SourceRecreated),
+            ),
+        ];
+        for (row, (change, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(cause_after(change), expected, "row {row}");
+        }
+    }
+
+    #[test]
+    fn a_repair_needs_no_operator_unless_a_partition_has_an_obstacle_or_a_writer() {
+        let failed = |code: &str| UnreadyCause::Failed(Some(code.to_owned()));
+
+        for (reason, expected) in [
+            ("[recreating] [records-differ] x", UnreadyCause::Repairing),
+            (
+                "[truncating] [destination-ahead] x",
+                UnreadyCause::Repairing,
+            ),
+            ("[recreating] [foreign-writer] x", failed("recreating")),
+            ("[repair-waits] [records-differ] x", failed("repair-waits")),
+            ("[records-differ] x", failed("records-differ")),
+        ] {
+            let cause = cause_after(|case| {
+                case.states = vec![Failed, Failed];
+                case.reasons = [Some("[awaits-repair] x"), Some(reason)];
+            });
+            assert_eq!(cause, Some(expected), "{reason}");
+        }
+    }
+
+    #[test]
+    fn only_a_topic_that_a_record_knows_is_a_copy_without_its_original() {
+        let stopped = DesiredState::Stopped;
+        let cases = [
+            (
+                record(DesiredState::Mirroring, ORIGINAL),
+                None,
+                Some(UnreadyCause::SourceGone),
+            ),
+            (None, record(stopped, COPY), Some(UnreadyCause::SourceGone)),
+            (None, record(stopped, OTHER), None),
+            (None, None, None),
+        ];
+        for (record, pair_record, expected) in cases {
+            let cause = cause_after(|case| {
+                case.source = Some(Metadata::default());
+                case.record = record;
+                case.pair_record = pair_record;
+            });
+            assert_eq!(cause, expected);
+        }
+    }
+
+    #[test]
+    fn the_id_of_an_earlier_turn_does_not_make_the_original_gone() {
+        let cause = cause_after(|case| {
+            case.source = listing(OTHER, 2);
+            case.record.as_mut().unwrap().restored_configs.clear();
+        });
+        assert_eq!(cause, None);
+    }
+
+    #[test]
+    fn a_topic_of_a_pair_moves_unless_the_plan_knows_better() {
+        use PlannedRole::{Moves, Stuck, Unchanged};
+        use WaitCause::{Deleted, NoActiveCluster, OnlyAtStandby, PairUnread};
+
+        let cases = [
+            (Act::Copy, Direction::Source, true, Moves),
+            (Act::Wait(PairUnread), Direction::Open, true, Moves),
+            (
+                Act::Wait(PairUnread),
+                Direction::Destination,
+                true,
+                Unchanged,
+            ),
+            (
+                Act::Wait(NoActiveCluster),
+                Direction::Open,
+                true,
+                Stuck(UnreadyCause::NoActiveCluster),
+            ),
+            (
+                Act::Wait(NoActiveCluster),
+                Direction::Open,
+                false,
+                Unchanged,
+            ),
+            (
+                Act::Wait(Deleted),
+                Direction::Destination,
+                false,
+                Stuck(UnreadyCause::OnlyCopy),
+            ),
+            (
+                Act::Wait(OnlyAtStandby),
+                Direction::Open,
+                false,
+                Stuck(UnreadyCause::OnlyAtStandby),
+            ),
+            (Act::Release, Direction::Destination, true, Unchanged),
+        ];
+        for (act, direction, leads, expected) in cases {
+            assert_eq!(
+                PlannedRole::of(act, direction, Phase::New, leads),
+                expected,
+                "{act:?}"
+            );
+        }
+    }
+}

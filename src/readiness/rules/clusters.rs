@@ -1,0 +1,128 @@
+//! The findings about whole clusters: one is unreachable, or is not the expected one.
+
+use truemirror_coordinator::copies::KEEP_PREFIX;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
+use truemirror_domain::side::Side;
+use truemirror_domain::topics::desired::another_source;
+use truemirror_inventory::ClusterFacts;
+
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Severity::{Note, Obstacle, Task};
+use crate::verdict::{Finding, Verdict};
+
+pub(crate) fn changed_prefix(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let listing = facts.source.listing.value()?;
+    let prefix = &facts.setup.mirror.topics.filter.prefix;
+    let text = facts.states.other_prefix(facts.mirror, prefix, listing)?;
+    let finding = Finding::new(Obstacle, Code::PrefixChanged, text, KEEP_PREFIX);
+    Some(finding)
+}
+
+/// Says why the source is not the cluster that this site's mirror expects.
+pub(crate) fn other_source(facts: &MirrorFacts<'_>) -> Option<String> {
+    if !facts.is_local {
+        return None;
+    }
+
+    let cluster_id = facts.source.listing.value()?.cluster_id.as_deref()?;
+    let configured_id = facts.setup.mirror.source.cluster_id.as_deref();
+    let recorded_id = facts
+        .states
+        .mirror(facts.mirror)
+        .map(|record| record.source_cluster_id);
+    let recorded_id = recorded_id.as_deref().filter(|id| !id.is_empty());
+    another_source(cluster_id, configured_id, recorded_id)
+}
+
+pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(text) = other_source(facts) {
+        let id = facts.source.cluster_id.clone().unwrap_or_default();
+        let remedy = format!("{} = \"{id}\"", accept_new_cluster(facts.source.name()));
+        findings.push(Finding::new(
+            Obstacle,
+            Code::OtherSourceCluster,
+            text,
+            remedy,
+        ));
+    }
+
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    let remedy = if facts.destination.listing.is_known() {
+        format!(
+            "bring {source} back online, or fail over without its most recent records: \
+             truemirror failover {}",
+            verdict.flags_for_all()
+        )
+    } else {
+        format!("bring {source} back online")
+    };
+    findings.extend(unanswered(facts, facts.source, remedy));
+
+    let remedy = format!("bring {destination} back online; until then, {source} has no standby");
+    findings.extend(unanswered(facts, facts.destination, remedy));
+
+    findings.extend(
+        Side::BOTH
+            .into_iter()
+            .filter_map(|side| unreachable_after_move(facts, side)),
+    );
+    findings
+}
+
+/// The finding about a cluster that has not answered. Only one verdict of a pair has it.
+fn unanswered(facts: &MirrorFacts<'_>, cluster: &ClusterFacts, remedy: String) -> Option<Finding> {
+    let Seen::Unknown(error) = &cluster.contact else {
+        return None;
+    };
+    let name = cluster.name();
+
+    if cluster.is_replaced {
+        let text = format!("the address of {name} leads to a different cluster: {error}");
+        let finding = Finding::new(
+            Obstacle,
+            Code::OtherSourceCluster,
+            text,
+            accept_new_cluster(name),
+        );
+        return facts.is_local.then_some(finding);
+    }
+
+    let (text, remedy) = if matches!(error, Unread::Blocked(_)) {
+        let text = format!("{name} is up, but truemirror cannot access it\n{error}");
+        (
+            text,
+            "fix the cause, then test the connection: truemirror check".to_owned(),
+        )
+    } else {
+        (format!("{name} is unreachable\n{error}"), remedy)
+    };
+    let finding = Finding::new(Obstacle, Code::ClusterSilent, text, remedy);
+    facts.leads().then_some(finding)
+}
+
+/// A mirror that has moved all of its topics needs no cluster for a switch, and its source may
+/// be shut down for good. But an unreachable cluster still hides what is left to do.
+pub(crate) fn unreachable_after_move(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
+    if facts.pairing.is_some() || facts.leads() || facts.cluster(side).listing.is_known() {
+        return None;
+    }
+
+    let name = facts.cluster(side).name();
+    let (severity, subject) = match side {
+        Side::Source => (
+            Note,
+            "whether it has received late writes or still has consumers",
+        ),
+        Side::Destination => (Task, "whether the moved topics need attention"),
+    };
+    let text = format!("{name} is unreachable, so truemirror cannot tell {subject}");
+    let remedy = format!("if {name} still exists, make it reachable");
+    Some(Finding::new(severity, Code::NotChecked, text, remedy))
+}
+
+fn accept_new_cluster(name: &str) -> String {
+    format!("if {name} was rebuilt, fail over its topics first, and then update its cluster_id")
+}

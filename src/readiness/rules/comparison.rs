@@ -1,0 +1,167 @@
+//! Hands the facts of both clusters to `domain::comparison`, and adds what the sync jobs have
+//! found. Must not word a finding: `differences` does.
+
+use truemirror_domain::comparison::{
+    Comparison, CopyLog, Difference, OriginalLog, PartitionFacts, Replicas, partition_differences,
+};
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::differences::{Area, DifferenceKind};
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::PartitionMetadata;
+
+use super::groups::compare_groups;
+use super::topics::TopicSurvey;
+use super::unchecked::{Check, Unchecked};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::Severity;
+
+const LOGS: Check = Check {
+    severity: Severity::Wait,
+    subject: "the mirrored partitions",
+};
+
+/// The differences between the partitions that both clusters list for these topics.
+pub(crate) fn log_differences(facts: &MirrorFacts<'_>, topics: &TopicNames) -> Vec<Difference> {
+    let mut found = Vec::new();
+    for topic in topics {
+        let Some((original, copy)) = facts
+            .source
+            .listed_topic(topic)
+            .zip(facts.destination.listed_topic(topic))
+        else {
+            continue;
+        };
+
+        for (index, source) in &original.partitions {
+            if let Some(destination) = copy.partitions.get(index) {
+                let listed = BySide {
+                    source,
+                    destination,
+                };
+                let partition = partition_facts(facts, TopicPartition::of(topic, *index), listed);
+                found.extend(partition_differences(&partition, facts.names()));
+            }
+        }
+    }
+    found
+}
+
+/// Compares these `topics`, whose logs have the differences `of_logs`.
+pub(crate) fn compare_clusters(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+    topics: TopicNames,
+    mut of_logs: Vec<Difference>,
+    unchecked: &mut Unchecked,
+) -> Comparison {
+    let unread_logs = facts
+        .details
+        .copies
+        .unknown()
+        .iter()
+        .chain(facts.details.originals.unknown());
+    for (name, cause) in unread_logs.filter(|(name, _)| topics.contains(&name.topic)) {
+        unchecked.add(LOGS, Some(&name.topic), cause.clone());
+    }
+
+    // `standby_start` judges a topic that has been under its own retention.
+    of_logs.retain(|one| {
+        let late_start = one.offsets_of(DifferenceKind::LogStartsLate);
+        late_start.is_none_or(|(name, _)| !facts.may_have_been_writable(&name.topic))
+    });
+
+    let mut comparison = Comparison {
+        topics,
+        differences: of_logs,
+        ..Comparison::default()
+    };
+    let has_source = facts.source.listing.is_known();
+    if has_source {
+        compare_groups(facts, survey, &mut comparison, unchecked);
+    } else {
+        comparison
+            .unread
+            .extend([Area::Partitions, Area::Groups, Area::Jobs]);
+    }
+
+    match &facts.measured.jobs {
+        Some(jobs) => {
+            // An unreachable source explains each request without a response.
+            let of_jobs = jobs
+                .differences
+                .iter()
+                .filter(|one| has_source || one.has_known_cause);
+            comparison.differences.extend(of_jobs.cloned());
+        }
+        None => comparison.unread.extend([Area::Jobs]),
+    }
+
+    let Comparison {
+        topics,
+        differences,
+        ..
+    } = &mut comparison;
+    differences.retain(|one| {
+        one.subject
+            .topic
+            .as_ref()
+            .is_none_or(|topic| topics.contains(topic))
+    });
+    comparison
+}
+
+fn partition_facts(
+    facts: &MirrorFacts<'_>,
+    name: TopicPartition,
+    listed: BySide<&PartitionMetadata>,
+) -> PartitionFacts {
+    let original = facts
+        .details
+        .originals
+        .require(&name)
+        .map(|log| OriginalLog {
+            start: log.log_start,
+            last_stable: log.last_stable,
+            high_watermark: log.high_watermark,
+            end: log.log_end,
+        });
+
+    let copy = facts.details.copies.require(&name).map(|log| {
+        let (start, end) = log.clone().into_inner();
+        let observed = facts.measured.observations.get(&name);
+        let mut copy = CopyLog {
+            start,
+            end,
+            configured_start: 0,
+            adopted_end: 0,
+            has_backlog: observed.is_some_and(|observed| observed.age.is_none()),
+        };
+
+        // Most partitions need no lookup in the state topic.
+        if original
+            .as_ref()
+            .is_ok_and(|original| start > original.start || end > original.end)
+        {
+            let key = MirrorPartition::new(facts.mirror, &name.topic, name.partition);
+            copy.configured_start = facts.configured_start(&name);
+            copy.adopted_end = facts
+                .states
+                .partition(&key)
+                .map_or(0, |state| state.adopted_below);
+        }
+        copy
+    });
+
+    PartitionFacts {
+        replicas: listed.map(|partition| Replicas {
+            has_leader: partition.leader.is_some(),
+            assigned: partition.replicas.len(),
+            in_sync: partition.isr.len(),
+        }),
+        copy: copy.into(),
+        original: original.into(),
+        name,
+    }
+}

@@ -1,0 +1,90 @@
+//! The findings about configs that a switch or a failover could not give the source's values. Must
+//! not compare configs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+use truemirror_kafka::cluster::tools::quoted;
+
+use super::words::{TOPICS_IN_COMMAND, in_words, topic_command};
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::{Finding, Severity};
+
+type Mismatches = BTreeMap<Arc<str>, Vec<ConfigMismatch>>;
+
+pub(crate) fn config_mismatch_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
+    let (shortened, others): (Mismatches, Mismatches) = facts
+        .states
+        .config_mismatches(facts.mirror)
+        .into_iter()
+        .filter(|(topic, _)| facts.active_at_destination.contains(topic))
+        .partition(|(_, mismatches)| mismatches.iter().any(|mismatch| mismatch.deletes_more));
+
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    let shortened = mismatch_finding(facts, Code::RetentionShortened, &shortened, |topics| {
+        format!(
+            "{destination} deletes the records of {topics} sooner than {source} did; \
+             truemirror does not delete them on {source} until you decide"
+        )
+    });
+    let others = mismatch_finding(facts, Code::ConfigNotRestored, &others, |topics| {
+        format!(
+            "some configs of {topics} on {destination} do not have the values that they had on \
+             {source}"
+        )
+    });
+    shortened.into_iter().chain(others).collect()
+}
+
+fn mismatch_finding(
+    facts: &MirrorFacts<'_>,
+    code: Code,
+    by_topic: &Mismatches,
+    headline: impl FnOnce(&str) -> String,
+) -> Option<Finding> {
+    let topics: Vec<_> = by_topic.keys().cloned().collect();
+    if topics.is_empty() {
+        return None;
+    }
+
+    let mut text = vec![headline(&in_words(&topics))];
+    let mut remedy = vec![format!(
+        "set the original values, once {} allows them:",
+        facts.destination.name()
+    )];
+    for (topic, mismatches) in by_topic.iter().take(TOPICS_IN_COMMAND) {
+        text.extend(
+            mismatches
+                .iter()
+                .map(|mismatch| format!("{topic} has {mismatch}")),
+        );
+        remedy.push(correction(facts, topic, mismatches));
+    }
+    remedy.push(format!(
+        "or accept the current values: {}",
+        topic_command(facts, "recover", &topics)
+    ));
+
+    Some(Finding::new(Severity::Task, code, text.join("\n"), remedy.join("\n")).about(topics))
+}
+
+/// A single command has all values, so a retention limit never applies without its policy.
+fn correction(facts: &MirrorFacts<'_>, topic: &str, mismatches: &[ConfigMismatch]) -> String {
+    let configs = mismatches
+        .iter()
+        .map(|ConfigMismatch { key, intended, .. }| {
+            if intended.contains(',') {
+                format!("{key}=[{intended}]")
+            } else {
+                format!("{key}={intended}")
+            }
+        });
+    let alter = facts.destination.tools.topic_configs("--alter", topic);
+    format!(
+        "{alter} --add-config {}",
+        quoted(&Vec::from_iter(configs).join(","))
+    )
+}

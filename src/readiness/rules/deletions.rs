@@ -1,0 +1,57 @@
+//! Takes the advice to delete a topic through the [gate](truemirror_domain::gate). Must not word
+//! the other remedies of a finding.
+
+use std::sync::Arc;
+
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::side::Side;
+
+use super::words::for_command;
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+
+/// The effect of deleting some topics on one cluster.
+#[derive(Debug)]
+pub(crate) enum Deletion {
+    /// The other cluster has all of their records. This command deletes them.
+    Harmless { command: String },
+    /// At most so many records exist only in these topics; `None` if the number is unknown.
+    Destroys { records: Option<u64> },
+}
+
+impl Deletion {
+    /// Marks a finding whose remedy was worded for this deletion.
+    pub(crate) fn marking(&self, finding: Finding) -> Finding {
+        Finding {
+            advises_deletion: matches!(self, Self::Harmless { .. }),
+            ..finding
+        }
+    }
+
+    /// Why no command is offered for the topics on `cluster`.
+    pub(crate) fn words_of_loss(records: Option<u64>, cluster: &str) -> String {
+        match records {
+            Some(1) => format!("1 record may exist only on {cluster}"),
+            Some(records) => format!("up to {records} records exist only on {cluster}"),
+            None => format!("truemirror cannot tell whether some records exist only on {cluster}"),
+        }
+    }
+}
+
+/// Judges the deletion of as many of these topics as one command names.
+pub(crate) fn judge_deletion(facts: &MirrorFacts<'_>, side: Side, topics: &[Arc<str>]) -> Deletion {
+    let topics = for_command(topics);
+    let own_records = topics.iter().try_fold(0_u64, |sum, topic| {
+        let count = facts.details.own_records[side].require(topic).ok()?;
+        Some(sum.saturating_add(*count))
+    });
+
+    match (Destruction::AdvisedDeletion { own_records }).clearance() {
+        Some(clearance) => Deletion::Harmless {
+            command: facts.cluster(side).tools.delete_topics(topics, clearance),
+        },
+        None => Deletion::Destroys {
+            records: own_records,
+        },
+    }
+}

@@ -1,0 +1,371 @@
+//! Words the differences between both clusters as findings, and gives each kind its severity. Must
+//! not send a request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_config::Scope;
+use truemirror_domain::comparison::{Comparison, Reported};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::differences::{
+    Area, DifferenceKind as Kind, NOTED_OF_KIND, NotedDifferences, Subject,
+};
+use truemirror_domain::status::JobName;
+use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
+
+use super::last_command::utc_time;
+use super::skips::{Skip, accept_step, rewind_step};
+use super::words::{describe_command, group_list, in_words, topic_command, topics_of};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::Severity::{Note, Obstacle, Task, Wait};
+use crate::verdict::{Finding, Severity};
+
+const EXCLUDE: &str = "if the group will never move, add it to mirror.groups.exclude";
+
+/// The reported differences of one kind.
+struct Alike<'c> {
+    kind: Kind,
+    severity: Severity,
+    example: (&'c Subject, Reported<'c>),
+    topics: BTreeSet<Arc<str>>,
+    names: BTreeSet<Arc<str>>,
+}
+
+pub(crate) fn difference_findings(
+    facts: &MirrorFacts<'_>,
+    comparison: &Comparison,
+    noted: &NotedDifferences,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut by_kind = BTreeMap::new();
+    for (subject, reported) in comparison.reported(noted) {
+        // The survey of the topics reports these, together with the stored failures.
+        if subject.kind == Kind::TopicFailed {
+            continue;
+        }
+
+        let severity = severity_of(facts, subject, reported.is_lasting);
+        // Each job has its own error, so it gets its own finding.
+        let job = subject
+            .name
+            .as_deref()
+            .filter(|_| subject.kind == Kind::JobFailed);
+        let alike = by_kind
+            .entry((subject.kind, job, severity))
+            .or_insert_with(|| Alike {
+                kind: subject.kind,
+                severity,
+                example: (subject, reported),
+                topics: BTreeSet::new(),
+                names: BTreeSet::new(),
+            });
+        alike.topics.extend(subject.topic.clone());
+        alike.names.extend(subject.name.clone());
+    }
+
+    for alike in by_kind.into_values() {
+        let mut finding = Finding {
+            is_retried_by_switch: is_retried_by_switch(alike.example.0),
+            ..Finding::new(
+                alike.severity,
+                code_of(alike.kind),
+                text_of(facts, &alike),
+                remedy_of(facts, &alike, comparison),
+            )
+        };
+
+        // A full note may leave topics out, so its finding concerns the whole mirror.
+        let noted_of_kind = noted.keys().filter(|subject| subject.kind == alike.kind);
+        if noted_of_kind.count() < NOTED_OF_KIND {
+            finding = finding.about(alike.topics);
+        }
+        findings.push(finding);
+    }
+    findings
+}
+
+/// A difference that makes a switch fail or a group skip is a blocker, unless it is likely to
+/// pass by itself.
+fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> Severity {
+    let name = subject.name.as_deref().unwrap_or_default();
+    match subject.kind {
+        // An election ends soon, and so do a stopped consumer's session and a first sync.
+        Kind::NoLeader | Kind::GroupOnStandby | Kind::OffsetMissing if !is_lasting => Wait,
+        Kind::LogBehind => Wait,
+        Kind::JobFailed if is_retried_by_switch(subject) && !facts.active_at_source.is_empty() => {
+            Obstacle
+        }
+        Kind::OffsetAhead if facts.has_prefix() => Task,
+        Kind::UnmirroredInput if is_excluded(facts, name) => Note,
+
+        Kind::NoLeader
+        | Kind::LeaderSilent
+        | Kind::Unreplicated
+        | Kind::OpenTransaction
+        | Kind::LogAhead
+        | Kind::GroupOnStandby
+        | Kind::OffsetMissing
+        | Kind::OffsetAhead
+        | Kind::GroupsHidden
+        | Kind::FinalConfigs
+        | Kind::TopicFailed => Obstacle,
+        Kind::LogStartsLate
+        | Kind::ReplicasOutOfSync
+        | Kind::GroupOnBoth
+        | Kind::OffsetBehind
+        | Kind::Config
+        | Kind::Acl
+        | Kind::JobFailed
+        | Kind::UnmirroredInput => Task,
+    }
+}
+
+fn is_excluded(facts: &MirrorFacts<'_>, topic: &str) -> bool {
+    let recorded = facts
+        .pairing
+        .filter(|_| !facts.is_local)
+        .and_then(|pairing| pairing.recorded_filter(facts.mirror));
+    let filter = recorded
+        .as_ref()
+        .unwrap_or(&facts.setup.mirror.topics.filter);
+    filter.exclude.matches(topic)
+}
+
+fn text_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>) -> String {
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let topics = in_words(&Vec::from_iter(alike.topics.iter().cloned()));
+    let names = &alike.names;
+    let (noun, has) = if names.len() == 1 {
+        ("group", "has")
+    } else {
+        ("groups", "have")
+    };
+    let groups = format!("{noun} {}", group_list(names));
+    let (subject, example) = alike.example;
+
+    let fact = match alike.kind {
+        Kind::NoLeader | Kind::LeaderSilent => {
+            format!("partitions of {topics} are unavailable")
+        }
+        Kind::Unreplicated => format!(
+            "acknowledged records of {topics} are not fully replicated on {source}, so they \
+             cannot be mirrored yet"
+        ),
+        Kind::LogStartsLate => {
+            format!("{destination} is missing the oldest records of {topics}")
+        }
+        Kind::LogBehind => format!("mirroring of {topics} to {destination} is not keeping up"),
+        Kind::LogAhead => {
+            format!("{destination} has records in {topics} that {source} does not have")
+        }
+        Kind::ReplicasOutOfSync => {
+            format!("replicas of {topics} are out of sync on {destination}")
+        }
+        Kind::GroupOnStandby => format!(
+            "{groups} {has} active members on {destination}, so consumer offsets for {topics} \
+             are not being synced"
+        ),
+        Kind::OffsetMissing => format!(
+            "{groups} {has} no offsets for {topics} on {destination}, and may skip records \
+             there"
+        ),
+        Kind::OffsetAhead => format!(
+            "{groups} {has} higher offsets for {topics} on {destination}, and would skip \
+             records there"
+        ),
+        Kind::OffsetBehind => format!(
+            "{groups} {has} stale offsets for {topics} on {destination}, and would reprocess \
+             records there"
+        ),
+        Kind::Config => {
+            format!("configs of {topics} still differ on {destination} after every sync")
+        }
+        Kind::Acl => {
+            format!("ACLs from {source} are still missing on {destination} after every sync")
+        }
+        Kind::OpenTransaction => {
+            format!("a transaction in {topics} has been open on {source} for more than 15 minutes")
+        }
+        Kind::GroupOnBoth => format!(
+            "{groups} {has} members on both clusters, so the records of {topics} are processed \
+             twice"
+        ),
+        Kind::GroupsHidden => {
+            format!("truemirror is not authorized to describe all selected groups on {source}")
+        }
+        Kind::FinalConfigs => {
+            format!("a switch could not restore the configs of {topics} on {destination}")
+        }
+        Kind::UnmirroredInput => format!(
+            "synced groups also read {} on {source}, which truemirror does not mirror",
+            in_words(&Vec::from_iter(names.iter().cloned()))
+        ),
+        Kind::JobFailed | Kind::TopicFailed => return example.detail.to_owned(),
+    };
+
+    let detail = match &subject.name {
+        Some(group) if alike.kind.area() == Area::Groups => {
+            format!("{} has {}", in_prose(group), example.detail)
+        }
+        Some(_) | None => example.detail.to_owned(),
+    };
+    match example.last_known_ms {
+        Some(time_ms) => format!("{fact}\nas of {}: {detail}", utc_time(time_ms)),
+        None => format!("{fact}\n{detail}"),
+    }
+}
+
+fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison) -> String {
+    let kind = alike.kind;
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let set_offsets =
+        format!("set its offsets on {destination} with kafka-consumer-groups.sh --reset-offsets");
+    if kind.area() == Area::Groups && facts.source.listing.is_unknown() {
+        return format!(
+            "before the group reads these topics on {destination}, stop it and {set_offsets}"
+        );
+    }
+
+    match kind {
+        Kind::NoLeader | Kind::LeaderSilent => leader_remedy(facts, &alike.topics),
+        Kind::OpenTransaction => format!(
+            "end the transaction. For the command that aborts it, run: {}",
+            describe_command(facts,)
+        ),
+        Kind::Unreplicated => format!("restart the offline brokers of {source}"),
+        Kind::ReplicasOutOfSync => {
+            format!("restart the offline brokers of {destination} and let them catch up")
+        }
+        Kind::LogStartsLate | Kind::LogAhead => {
+            "compare the two clusters: truemirror verify".to_owned()
+        }
+        Kind::LogBehind => format!(
+            "see the reason for each partition: {}",
+            describe_command(facts,)
+        ),
+        Kind::GroupOnStandby | Kind::GroupOnBoth => format!(
+            "stop its consumers on {destination}, or give them a different group.id\n{EXCLUDE}"
+        ),
+        Kind::OffsetAhead => match skips_of(alike, comparison).as_slice() {
+            [] => format!("if the group has not consumed these records, {set_offsets}"),
+            skips => format!(
+                "{}\n{}",
+                rewind_step(facts, skips),
+                accept_step(facts, skips)
+            ),
+        },
+        Kind::OffsetMissing if alike.severity == Wait => {
+            "wait for the first sync of these offsets".to_owned()
+        }
+        Kind::OffsetMissing | Kind::OffsetBehind => format!(
+            "look at the truemirror log at {destination}, and test its permissions: truemirror \
+             check\n\
+             {EXCLUDE}"
+        ),
+        Kind::Config | Kind::Acl => {
+            format!("stop the tool that is reverting truemirror's changes on {destination}")
+        }
+        Kind::GroupsHidden => format!(
+            "narrow mirror.groups.include to the groups that truemirror may describe, or {}",
+            group_grants(facts,)
+        ),
+        Kind::UnmirroredInput if alike.severity == Note => format!(
+            "mirror.topics.exclude names it, so make sure that the applications do not need it on \
+             {destination}"
+        ),
+        Kind::UnmirroredInput => format!(
+            "add it to mirror.topics.include, or to mirror.topics.exclude if no application needs \
+             it on {destination}"
+        ),
+        Kind::JobFailed | Kind::FinalConfigs | Kind::TopicFailed => {
+            "fix the reported cause; truemirror retries automatically".to_owned()
+        }
+    }
+}
+
+/// A failover helps only if the source's partitions are the unavailable ones.
+fn leader_remedy(facts: &MirrorFacts<'_>, topics: &TopicNames) -> String {
+    const RESTORE: &str =
+        "start the brokers that host these partitions, or restore the connection to them";
+
+    let unread = facts.details.originals.unknown().keys();
+    let on_source = topics_of(unread.filter(|name| topics.contains(&name.topic)));
+    if on_source.is_empty() {
+        return RESTORE.to_owned();
+    }
+    format!(
+        "{RESTORE}\nif they stay down, fail over without their most recent records: {}",
+        topic_command(facts, "failover", &on_source)
+    )
+}
+
+/// Only the mirror's own site knows its principal.
+fn group_grants(facts: &MirrorFacts<'_>) -> String {
+    let Some(scopes) = facts.details.hidden_groups.value() else {
+        return format!(
+            "get the command that grants Describe on a host at {}: truemirror status",
+            facts.destination.name()
+        );
+    };
+
+    let commands = scopes.iter().map(|scope| {
+        let mut resource = vec!["--group", scope.name()];
+        if matches!(scope, Scope::Prefix(_)) {
+            resource.extend(PREFIXED);
+        }
+        facts.source.tools.grant(&["Describe"], &resource)
+    });
+    format!(
+        "grant the permission:\n{}",
+        Vec::from_iter(commands).join("\n")
+    )
+}
+
+fn skips_of(alike: &Alike<'_>, comparison: &Comparison) -> Vec<Skip> {
+    let skips = comparison.differences.iter().filter_map(|one| {
+        let (partition, offsets) = one.offsets_of(Kind::OffsetAhead)?;
+        let group = Arc::clone(alike.names.get(one.subject.name.as_ref()?)?);
+        Some(Skip {
+            group,
+            partition,
+            offsets,
+        })
+    });
+    skips.collect()
+}
+
+/// A switch repeats these steps, and completes only if they succeed.
+fn is_retried_by_switch(subject: &Subject) -> bool {
+    let is_job = |job: JobName| {
+        subject.kind == Kind::JobFailed && subject.name.as_deref() == Some(job.name())
+    };
+    subject.kind == Kind::FinalConfigs || is_job(JobName::Groups) || is_job(JobName::Acls)
+}
+
+const fn code_of(kind: Kind) -> Code {
+    match kind {
+        Kind::NoLeader | Kind::LeaderSilent => Code::NoLeader,
+        Kind::Unreplicated => Code::Unreplicated,
+        Kind::LogStartsLate | Kind::LogBehind | Kind::LogAhead | Kind::OpenTransaction => {
+            Code::LogDiffers
+        }
+        Kind::ReplicasOutOfSync => Code::LessDurable,
+        Kind::GroupOnStandby => Code::GroupOnStandby,
+        Kind::OffsetMissing | Kind::OffsetAhead | Kind::OffsetBehind => Code::OffsetsDiffer,
+        Kind::Config | Kind::Acl => Code::SettingsDiffer,
+        Kind::JobFailed => Code::SyncFailed,
+        Kind::GroupOnBoth => Code::GroupOnBothClusters,
+        Kind::GroupsHidden => Code::GroupsHidden,
+        Kind::FinalConfigs => Code::ConfigsRejected,
+        Kind::UnmirroredInput => Code::InputNotMirrored,
+        Kind::TopicFailed => Code::PartitionFailed,
+    }
+}

@@ -1,0 +1,226 @@
+//! The notes about copies that are less durable than their originals, with the commands that raise
+//! their replication factor and their `min.insync.replicas`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::json;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::types::BrokerId;
+use truemirror_inventory::TopicConfig;
+use truemirror_kafka::admin::replication::replication_factor_of;
+
+use super::unchecked::{Check, Unchecked};
+use super::words::{for_command, in_words};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::{Finding, Severity};
+
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+/// Kafka's tool reads a reassignment only from a file.
+const PLAN_FILE: &str = "reassignment.json";
+
+/// The most partitions of one reassignment. The next verdict has the command for further ones.
+const REASSIGNED_AT_ONCE: usize = 50;
+
+const DURABILITY: Check = Check {
+    severity: Severity::Note,
+    subject: "min.insync.replicas",
+};
+
+/// By topic: a number at both clusters.
+type Numbers = BTreeMap<Arc<str>, BySide<i64>>;
+
+pub(crate) fn durability_configs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<TopicConfig> {
+    let factors = replication_factors(facts, moving);
+    replicated(&factors)
+        .map(|topic| (Arc::clone(topic), MIN_INSYNC_REPLICAS))
+        .collect()
+}
+
+pub(crate) fn durability_findings(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+    unchecked: &mut Unchecked,
+) -> Vec<Finding> {
+    let factors = replication_factors(facts, moving);
+
+    let mut findings = Vec::from_iter(fewer_replicas(facts, &factors));
+    findings.extend(fewer_insync_replicas(facts, &factors, unchecked));
+    findings
+}
+
+fn replication_factors(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Numbers {
+    let mut factors = Numbers::new();
+    for name in moving {
+        let listed = facts
+            .source
+            .listed_topic(name)
+            .zip(facts.destination.listed_topic(name));
+        if let Some((source, destination)) = listed {
+            let listed = BySide {
+                source,
+                destination,
+            };
+            factors.insert(
+                Arc::clone(name),
+                listed.map(|topic| replication_factor_of(topic).into()),
+            );
+        }
+    }
+
+    factors
+}
+
+fn fewer_replicas(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<Finding> {
+    let mut lower = factors.clone();
+    lower.retain(|_, factor| factor.destination < factor.source);
+    let text = less_durable(facts, "a replication factor of", &lower)?;
+
+    let destination = facts.destination.name();
+    let remedy = match reassignment(facts, &lower) {
+        Some(plan) => {
+            let tools = &facts.destination.tools;
+            let tool = tools.command("kafka-reassign-partitions.sh");
+            format!(
+                "to add replicas on {destination}, save this plan as {PLAN_FILE}:\n\
+                 {plan}\n\
+                 then run: {tool} --execute --reassignment-json-file {PLAN_FILE}"
+            )
+        }
+        None => format!(
+            "{destination} has no spare broker. Add brokers, and this note will then show the \
+             command that adds the replicas"
+        ),
+    };
+    Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(lower.into_keys()))
+}
+
+fn fewer_insync_replicas(
+    facts: &MirrorFacts<'_>,
+    factors: &Numbers,
+    unchecked: &mut Unchecked,
+) -> Option<Finding> {
+    let lower = unchecked.each(DURABILITY, replicated(factors), |topic| {
+        let source = facts.config(Side::Source, topic, MIN_INSYNC_REPLICAS)?;
+        let destination = facts.config(Side::Destination, topic, MIN_INSYNC_REPLICAS)?;
+
+        // A value above the replication factor would block all producers of the copy.
+        let fits = factors
+            .get(topic)
+            .is_some_and(|factor| source <= factor.destination);
+        Ok((destination < source && fits).then_some(BySide {
+            source,
+            destination,
+        }))
+    });
+
+    let text = less_durable(facts, MIN_INSYNC_REPLICAS, &lower)?;
+
+    let topics: Vec<_> = lower.keys().cloned().collect();
+    let tools = &facts.destination.tools;
+    let commands = lower
+        .iter()
+        .take(for_command(&topics).len())
+        .map(|(name, minimum)| {
+            let alter = tools.topic_configs("--alter", name);
+            format!(
+                "{alter} --add-config {MIN_INSYNC_REPLICAS}={}",
+                minimum.source
+            )
+        });
+    let remedy = format!(
+        "raise it on {}:\n{}",
+        facts.destination.name(),
+        Vec::from_iter(commands).join("\n")
+    );
+    Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(topics))
+}
+
+fn less_durable(facts: &MirrorFacts<'_>, setting: &str, lower: &Numbers) -> Option<String> {
+    let (first, values) = lower.first_key_value()?;
+    let topics: Vec<_> = lower.keys().cloned().collect();
+    let destination = facts.destination.name();
+
+    Some(format!(
+        "{} would be less durable after a switch to {destination}\n\
+         {first} has {setting} {} on {destination}, and {} on {}",
+        in_words(&topics),
+        values.destination,
+        values.source,
+        facts.source.name()
+    ))
+}
+
+/// The plan that adds replicas to the first partitions that can get any.
+fn reassignment(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<String> {
+    let brokers: Vec<BrokerId> = facts
+        .destination
+        .listing
+        .value()?
+        .brokers
+        .keys()
+        .copied()
+        .collect();
+
+    let mut partitions = Vec::new();
+    for (name, factor) in factors {
+        let wanted = usize::try_from(factor.source).ok()?;
+        for (index, partition) in &facts.destination.listed_topic(name)?.partitions {
+            let replicas = with_more_replicas(&partition.replicas, &brokers, wanted);
+            if replicas != partition.replicas && partitions.len() < REASSIGNED_AT_ONCE {
+                let replicas: Vec<i32> = replicas.iter().map(|broker| broker.0).collect();
+                partitions
+                    .push(json!({"topic": &**name, "partition": index, "replicas": replicas}));
+            }
+        }
+    }
+    if partitions.is_empty() {
+        return None;
+    }
+
+    Some(json!({"version": 1, "partitions": partitions}).to_string())
+}
+
+/// With a single replica on either side, `min.insync.replicas` can make no difference.
+fn replicated(factors: &Numbers) -> impl Iterator<Item = &Arc<str>> {
+    let replicated = factors
+        .iter()
+        .filter(|(_, factor)| factor.source.min(factor.destination) > 1);
+    replicated.map(|(topic, _)| topic)
+}
+
+/// Adds the brokers that follow the preferred leader, which spreads the new replicas as evenly as
+/// the leaders are spread.
+fn with_more_replicas(replicas: &[BrokerId], brokers: &[BrokerId], wanted: usize) -> Vec<BrokerId> {
+    let leader = replicas.first().copied();
+    let (before, after): (Vec<BrokerId>, Vec<BrokerId>) =
+        brokers.iter().partition(|broker| Some(**broker) <= leader);
+
+    let free = after
+        .into_iter()
+        .chain(before)
+        .filter(|broker| !replicas.contains(broker));
+    let added = free.take(wanted.saturating_sub(replicas.len()));
+    replicas.iter().copied().chain(added).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_replicas_keep_the_old_ones_and_follow_the_leader() {
+        let ids = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
+        let brokers = ids(&[1, 2, 3]);
+
+        assert_eq!(with_more_replicas(&ids(&[2]), &brokers, 2), ids(&[2, 3]));
+        assert_eq!(with_more_replicas(&ids(&[3]), &brokers, 3), ids(&[3, 1, 2]));
+        assert_eq!(
+            with_more_replicas(&ids(&[3, 1]), &brokers, 5),
+            ids(&[3, 1, 2])
+        );
+    }
+}

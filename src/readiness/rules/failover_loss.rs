@@ -1,0 +1,119 @@
+//! The loss of a failover now, as a part of the verdict. Must not count records: `loss` does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::failover::forecast::Count;
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::ClusterFacts;
+use truemirror_kafka::cluster::TopicMetadata;
+
+use super::topic_findings::selected_only_there;
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::Finding;
+
+/// The loss of a failover of the `moving` topics, with the doubts that these `findings` raise.
+pub(crate) fn failover_loss(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+    findings: &[Finding],
+) -> Loss {
+    let has = |code| findings.iter().any(|finding| finding.is(code));
+    let leaves_topics_out = has(Code::NotMirrored) || selected_only_there(facts, moving).is_some();
+
+    // The measurement looks only at the ends of the moving logs.
+    let doubts = [
+        leaves_topics_out.then_some(Unknown::TopicsLeftOut),
+        has(Code::StandbyStartsLate).then_some(Unknown::StandbyStartsLate),
+    ];
+    let doubts = doubts.into_iter().flatten().map(Loss::unknown);
+    doubts.chain([measured_loss(facts, moving)]).sum()
+}
+
+fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
+    if facts.source.listing.is_unknown() {
+        return loss_of_silent_source(facts, moving);
+    }
+    // The other site's state topic says which topics its mirror must copy.
+    if !facts.is_local && !facts.states.is_loaded() {
+        return Loss::unknown(Unknown::StatesUnread);
+    }
+
+    sum_over(moving, facts.source, Unknown::NoLeader, |partition| {
+        let records = facts
+            .details
+            .uncopied
+            .get(partition)
+            .map_or(Count::UNKNOWN, |uncopied| uncopied.records);
+        let age = age_of(facts, partition).filter(|_| !awaits_replica(facts, partition));
+        Loss::new(records, age, Unknown::NoLeader)
+    })
+}
+
+fn age_of(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> Option<Duration> {
+    facts.measured.observations.get(partition)?.age
+}
+
+/// True if a missing replica may hold the source's high watermark back. The owner measures the
+/// age by that offset, so the records above it can be older.
+fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
+    let topic = facts.source.listed_topic(&partition.topic);
+    let listed = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+    let log = facts.details.originals.known().get(partition);
+
+    listed.is_some_and(|listed| listed.isr.len() < listed.replicas.len())
+        && log.is_some_and(|log| log.log_end > log.high_watermark)
+}
+
+/// Nobody can count the records of a silent source, but the owners know the age of the copies.
+fn loss_of_silent_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -> Loss {
+    // A mirror that has never run does not even know the topics of its source.
+    if moving.is_empty() {
+        return Loss::unknown(Unknown::SourceSilent);
+    }
+
+    // The last listing of the source can have partitions whose copies do not exist yet.
+    let last_listed = &facts.source.last_listing;
+    let is_uncopied = |(name, listed): (&Arc<str>, &TopicMetadata)| {
+        let copies = facts.destination.listed_partitions(name).len();
+        let is_due =
+            moving.contains(name) || (copies == 0 && facts.situation.selector.selects_name(name));
+        is_due && copies < listed.partitions.len()
+    };
+    if last_listed.topics.iter().any(is_uncopied) {
+        return Loss::unknown(Unknown::SourceSilent);
+    }
+
+    let of_copies = sum_over(
+        moving,
+        facts.destination,
+        Unknown::SourceSilent,
+        |partition| {
+            Loss::new(
+                Count::UNKNOWN,
+                age_of(facts, partition),
+                Unknown::SourceSilent,
+            )
+        },
+    );
+    of_copies.with_unlisted(facts.setup.mirror.metadata_refresh_interval)
+}
+
+/// The loss in the partitions that one cluster lists for these topics. A topic without partitions
+/// there is unknown.
+fn sum_over(
+    topics: &BTreeSet<Arc<str>>,
+    cluster: &ClusterFacts,
+    reason: Unknown,
+    loss_of: impl Fn(&TopicPartition) -> Loss,
+) -> Loss {
+    let loss_of_topic = |topic| match cluster.listed_partitions(topic).as_slice() {
+        [] => Loss::unknown(reason),
+        partitions => partitions.iter().map(&loss_of).sum(),
+    };
+    topics.iter().map(loss_of_topic).sum()
+}

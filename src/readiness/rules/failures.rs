@@ -1,0 +1,117 @@
+//! The findings about FAILED partitions: repairs that run, and failures that need an operator.
+//! Must not group the topics: `topics` does.
+
+use std::sync::Arc;
+
+use truemirror_domain::reasons::{Code, Label, Reason, RepairObstacle};
+use truemirror_wire::reason_text;
+
+use super::processes::{has_no_process, run_step};
+use super::words::{describe_command, in_words, topic_command};
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+use crate::verdict::Severity::Obstacle;
+
+pub(crate) fn repair_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
+    let text = format!(
+        "{} has diverged from {} in {}, and is being repaired",
+        facts.destination.name(),
+        facts.source.name(),
+        in_words(topics)
+    );
+    let remedy = if has_no_process(facts) {
+        run_step(facts)
+    } else {
+        let describe = describe_command(facts);
+        format!(
+            "wait for the repair. If it needs approval, this message will say so. To follow \
+             it, run: {describe}"
+        )
+    };
+    Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+}
+
+/// The finding for topics that truemirror cannot prepare. It needs no `recover` to try again.
+pub(crate) fn preparation_finding(
+    facts: &MirrorFacts<'_>,
+    partition: &str,
+    reason: &Reason,
+    topics: &[Arc<str>],
+) -> Finding {
+    Finding {
+        remedy: "fix the cause; truemirror retries automatically".to_owned(),
+        ..failure_finding(facts, partition, reason, topics)
+    }
+}
+
+/// One finding for all `topics` with the code of `reason`, which is that of `partition`.
+pub(crate) fn failure_finding(
+    facts: &MirrorFacts<'_>,
+    partition: &str,
+    reason: &Reason,
+    topics: &[Arc<str>],
+) -> Finding {
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+
+    let difference = reason.cause.as_ref().or(reason.label.as_ref());
+    let step = if difference == Some(&Label::Known(Code::ForeignWriter)) {
+        format!("move the producers from {destination} to {source}")
+    } else {
+        "fix the cause".to_owned()
+    };
+    let recover = format!(
+        "{step}, then retry: {}",
+        topic_command(facts, "recover", topics)
+    );
+
+    let is_in_production = facts.pairing.is_none() && facts.states.has_moved_topics(facts.mirror);
+    let keep = format!(
+        "if the applications are meant to use {destination}, make it active: {}",
+        topic_command(facts, "failover", topics)
+    );
+
+    let (cause, remedy) = match (reason.code(), reason.obstacle.as_deref()) {
+        (_, Some(RepairObstacle::Waits(obstacle))) => (
+            format!("{}\nthe repair is blocked: {obstacle}", reason.facts),
+            "if this persists, fix the cause; the repair then continues automatically".to_owned(),
+        ),
+        (Some(Code::RepairGivenUp), _) if facts.pairing.is_some() || is_in_production => (
+            reason.message(),
+            format!(
+                "{step}, then review the records and approve the repair: {}\n\
+                 or, {keep}",
+                topic_command(facts, "recover", topics)
+            ),
+        ),
+        (Some(code), _) if code.rules().ends_by_repair => (
+            reason.facts.clone(),
+            format!("{step}; truemirror then repairs {destination}, or asks for approval here"),
+        ),
+        // Of the stored reasons, only a difference has its remedy as a part.
+        _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => {
+            let repair = format!(
+                "do not delete the topic on {destination} manually: it may have records that \
+                 are missing on {source}\n\
+                 set on_divergence = \"recreate\" or \"truncate\"; both save these records \
+                 first unless rescue = false\n\
+                 or {recover}"
+            );
+            let remedy = if is_in_production {
+                format!("{keep}\notherwise, {repair}")
+            } else {
+                repair
+            };
+            (reason.facts.clone(), remedy)
+        }
+        _ => (reason.message(), recover),
+    };
+
+    let cause = reason_text::reword(&cause);
+    let text = format!(
+        "mirroring of {} from {source} to {destination} has failed\n\
+         {partition} is FAILED: {cause}",
+        in_words(topics)
+    );
+    Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+}

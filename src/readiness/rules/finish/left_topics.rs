@@ -1,0 +1,74 @@
+//! The warnings about topics that applications would lose if the old cluster were shut down after
+//! `finish`.
+
+use std::sync::Arc;
+
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::finished::Finished;
+use truemirror_domain::topics::desired::may_be_mirrored;
+
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::{Finding, Severity};
+
+/// The operator must decide about each of these topics, so the list is longer than usual.
+const LISTED_TOPICS: usize = 200;
+
+pub(crate) fn left_topic_warnings(facts: &MirrorFacts<'_>, finished: &Finished) -> Vec<Finding> {
+    let mut mirrored = facts.active_at_source.union(facts.active_at_destination);
+    if facts.has_prefix() || !mirrored.all(|topic| finished.has(topic)) {
+        return Vec::new();
+    }
+
+    // In a pair, the cluster for new topics changes only with the switch of all topics.
+    let has_topics = BySide::from_fn(|side| finished.active_on(side).next().is_some());
+    let old = match (has_topics.source, has_topics.destination, facts.plan) {
+        (true, false, None) => return Vec::new(),
+        (true, false, Some(_)) => Side::Destination,
+        (true, true, Some(plan)) if plan.new_topics == Direction::Destination => Side::Destination,
+        _ => Side::Source,
+    };
+
+    let old_name = facts.cluster(old).name();
+    let new_name = facts.cluster(old.other()).name();
+    let warning = |fact: String, topics: Vec<Arc<str>>, step: &str| {
+        let text = format!("{fact}: {}", abridged(&topics, LISTED_TOPICS));
+        let remedy =
+            format!("if an application needs them on {new_name}, {step} before you finish");
+        (!topics.is_empty()).then(|| {
+            Finding::new(Severity::Task, Code::TopicsLeftBehind, text, remedy).about(topics)
+        })
+    };
+
+    let unmoved = finished.active_on(old).cloned().collect();
+    let warnings = [
+        warning(
+            format!("these topics have not moved, and stay on {old_name}"),
+            unmoved,
+            "switch them",
+        ),
+        warning(
+            format!("these topics exist only on {old_name}"),
+            topics_only_on(facts, old),
+            "mirror and switch them",
+        ),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+fn topics_only_on(facts: &MirrorFacts<'_>, side: Side) -> Vec<Arc<str>> {
+    let listed = facts
+        .cluster(side)
+        .metadata()
+        .into_iter()
+        .flat_map(|listing| &listing.topics);
+    listed
+        .filter(|(name, topic)| {
+            may_be_mirrored(name, topic.is_internal) && ***name != *facts.setup.state_topic
+        })
+        .map(|(name, _)| Arc::clone(name))
+        .filter(|name| facts.cluster(side.other()).lacks_topic(name))
+        .collect()
+}

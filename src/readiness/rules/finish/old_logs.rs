@@ -1,0 +1,161 @@
+//! Looks for late writes once more before `finish` ends the watch for them. The watch reads the old
+//! cluster only once in each refresh interval.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::Unread;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::finished::Finished;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::source_watch::SourceWatch;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::types::TopicPartition;
+
+use crate::facts::mirror::MirrorFacts;
+use crate::rules::clusters::unreachable_after_move;
+use crate::rules::words::in_words;
+use crate::verdict::{Finding, Severity};
+
+/// The cluster that applications have left, or may have left. They have never used the
+/// destination of a one-way mirror before its switch.
+fn old_side(facts: &MirrorFacts<'_>, active: Side) -> Option<Side> {
+    (facts.pairing.is_some() || active == Side::Destination).then_some(active.other())
+}
+
+/// The topics whose end offsets on the old cluster are unknown, each with the cause. A
+/// deleted topic has no partitions, so it is never among them.
+pub(crate) fn unread_old_logs(
+    facts: &MirrorFacts<'_>,
+    due: &Finished,
+) -> BTreeMap<Arc<str>, Unread> {
+    let unread = due.topics.iter().filter_map(|(topic, active)| {
+        let side = old_side(facts, *active)?;
+
+        // An unreachable cluster has a finding of its own.
+        facts.cluster(side).metadata()?;
+        let cause = facts.end_offsets(side, topic).err()?;
+        Some((Arc::clone(topic), cause))
+    });
+    unread.collect()
+}
+
+pub(crate) fn old_log_findings(facts: &MirrorFacts<'_>, due: &Finished) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(unread_finding(facts, due));
+
+    // The reverse mirror of a pair appends there too, and its verdict reports other producers.
+    if facts.pairing.is_some() {
+        return findings;
+    }
+
+    // The old cluster of a completed migration may be shut down already, so this only warns.
+    findings.extend(unreachable_after_move(facts, Side::Source));
+
+    let written = due
+        .active_on(Side::Destination)
+        .filter(|topic| has_late_writes(facts, topic));
+    let (unwatched, watched): (Vec<_>, Vec<_>) = written
+        .cloned()
+        .partition(|topic| watch_of(facts, topic).is_some_and(|watch| watch.is_over));
+
+    let old = facts.source.name();
+    if !watched.is_empty() {
+        let text = format!(
+            "{}: {old} has received writes since the switch or failover",
+            in_words(&watched)
+        );
+        let remedy =
+            "wait a minute, resolve any issues reported by truemirror status, and try again";
+        findings.push(
+            Finding::new(Severity::Obstacle, Code::WritesAfterStop, text, remedy).about(watched),
+        );
+    }
+
+    // An operator may have dealt with these records long ago.
+    if !unwatched.is_empty() {
+        let text = format!(
+            "{}: {old} has records beyond the offset at which mirroring stopped",
+            in_words(&unwatched)
+        );
+        let remedy = format!("make sure that no application needs them before you delete {old}");
+        findings.push(
+            Finding::new(Severity::Task, Code::WritesAfterStop, text, remedy).about(unwatched),
+        );
+    }
+    findings
+}
+
+fn unread_finding(facts: &MirrorFacts<'_>, due: &Finished) -> Option<Finding> {
+    let accepted = facts
+        .states
+        .noted_topics(NoteKind::UnreadEndsAccepted, facts.mirror);
+    let mut unread = unread_old_logs(facts, due);
+    unread.retain(|topic, _| !accepted.contains(topic));
+    let topics: Vec<_> = unread.keys().cloned().collect();
+
+    let text = format!(
+        "truemirror could not check {} for late writes\n{}",
+        in_words(&topics),
+        unread.values().next()?
+    );
+    // One command names all topics, because a broker that is gone can affect all of them.
+    let remedy = format!(
+        "start the brokers that host these partitions, and try again\n\
+         or accept that they may have records that were not mirrored: truemirror recover \
+         --mirror {} --topics {}",
+        facts.mirror,
+        topics.join(",")
+    );
+    Some(Finding::new(Severity::Obstacle, Code::NotChecked, text, remedy).about(topics))
+}
+
+fn watch_of(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Option<SourceWatch> {
+    facts.states.topic(facts.mirror, topic)?.source_watch
+}
+
+/// Looks at each partition that could be read. [`unread_old_logs`] has the others.
+fn has_late_writes(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
+    let watch = watch_of(facts, topic);
+    facts.source.listed_partitions(topic).iter().any(|name| {
+        let checked_end = checked_end(facts, name, watch.as_ref());
+        facts
+            .log(Side::Source, name)
+            .is_ok_and(|log| checked_end.is_some_and(|checked| checked < *log.end()))
+    })
+}
+
+/// The offset below which the old cluster has no unreported record. `None` for a topic that no
+/// command has moved: it was only deselected.
+fn checked_end(
+    facts: &MirrorFacts<'_>,
+    name: &TopicPartition,
+    watch: Option<&SourceWatch>,
+) -> Option<i64> {
+    let Some(watch) = watch else {
+        return facts
+            .states
+            .switched_at(facts.mirror, name, facts.topic_ids(&name.topic));
+    };
+    if watch.is_over {
+        let key = MirrorPartition::new(facts.mirror, &name.topic, name.partition);
+        return Some(
+            facts
+                .states
+                .history(&key)
+                .map_or(0, |history| history.copied_end),
+        );
+    }
+
+    // All records of a new partition or of a recreated topic are late.
+    let is_same_topic = !is_gone(watch.topic_id, facts.source.topic_id(&name.topic));
+    let watched = usize::try_from(name.partition)
+        .ok()
+        .and_then(|index| watch.partitions.get(index));
+    Some(
+        watched
+            .filter(|_| is_same_topic)
+            .map_or(0, |watched| watched.end),
+    )
+}

@@ -1,0 +1,72 @@
+//! Counts the rescued records that applications may still need, whichever mirror has saved them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::side::Side;
+use truemirror_domain::topics::rescue::rescued_topic;
+use truemirror_inventory::ClusterFacts;
+
+use crate::facts::details::ReplayState;
+use crate::facts::mirror::MirrorFacts;
+use crate::rules::rescue_topics::RescuedTopics;
+
+/// The rescue topics on one cluster.
+pub(crate) struct NeededRecords {
+    /// The records that are neither replayed nor dismissed; `None` if that is unknown.
+    pub(crate) by_rescue_topic: BTreeMap<Arc<str>, Option<u64>>,
+}
+
+impl NeededRecords {
+    /// A rescue topic that could not be read counts as waiting.
+    pub(crate) fn waiting(&self) -> Vec<Arc<str>> {
+        let waiting = self
+            .by_rescue_topic
+            .iter()
+            .filter(|(_, records)| **records != Some(0));
+        waiting.map(|(name, _)| Arc::clone(name)).collect()
+    }
+}
+
+pub(crate) fn listed_rescue_topics(
+    cluster: &ClusterFacts,
+    is_selected: impl Fn(&str) -> bool,
+) -> RescuedTopics {
+    let Some(listing) = cluster.metadata() else {
+        return RescuedTopics::new();
+    };
+
+    let rescued = listing.topics.keys().filter_map(|name| {
+        let topic = rescued_topic(name, listing.topics.keys())?;
+        is_selected(topic).then(|| (Arc::clone(name), topic.into()))
+    });
+    rescued.collect()
+}
+
+pub(crate) fn needed_records(
+    facts: &MirrorFacts<'_>,
+    side: Side,
+    is_selected: impl Fn(&str) -> bool,
+) -> NeededRecords {
+    let names = listed_rescue_topics(facts.cluster(side), is_selected).into_keys();
+    let counts = names.map(|name| {
+        let is_dismissed = facts.states_on(side).is_some_and(|states| {
+            states.is_acknowledged(&name)
+                || states
+                    .early_rescue(&name)
+                    .is_some_and(|early| early.is_redundant())
+        });
+
+        let needed = match facts.details.rescue_topics[side].require(&name) {
+            _ if is_dismissed => Some(0),
+            Ok(content) if content.replay == ReplayState::Complete => Some(0),
+            Ok(content) => content.count.try_into().ok(),
+            Err(_) => None,
+        };
+        (name, needed)
+    });
+
+    NeededRecords {
+        by_rescue_topic: counts.collect(),
+    }
+}

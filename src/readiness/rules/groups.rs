@@ -1,0 +1,303 @@
+//! Compares the synced groups on both clusters: their offsets, their members, and the topics that
+//! they read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_config::Scope;
+use truemirror_coordinator::{MigratingPair, PairRecords};
+use truemirror_domain::comparison::{Comparison, Difference, OffsetFacts, offset_difference};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::Unread;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::differences::{Area, DifferenceKind};
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_inventory::GroupState;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::readers::members_in_words;
+
+use super::topics::TopicSurvey;
+use super::unchecked::{Check, Unchecked};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::{Finding, Severity};
+
+pub(crate) const CONSUMER_OFFSETS: Check = Check {
+    severity: Severity::Wait,
+    subject: "the consumer offsets",
+};
+
+/// True if this site's mirror syncs consumer offsets now.
+pub(crate) fn syncs_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> bool {
+    facts.is_local
+        && facts.setup.mirror.groups.sync
+        && !survey.moving.is_empty()
+        && facts.source.listing.is_known()
+}
+
+/// The groups in the note about differences.
+pub(crate) fn noted_groups(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
+    let subjects = facts.states.differences(facts.mirror).into_keys();
+    subjects
+        .filter(|subject| subject.kind.area() == Area::Groups)
+        .filter_map(|subject| subject.name)
+        .collect()
+}
+
+/// True if the offsets of a mirrored topic may never have been synced. Only the mirror's
+/// coordinator knows that. Other processes go by the note about the initial sync, which the
+/// coordinator removes when it compares the groups.
+pub(crate) fn awaits_first_sync(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> bool {
+    let mirrored = survey.mirrored();
+    let is_unsynced = match &facts.measured.jobs {
+        Some(jobs) => mirrored
+            .iter()
+            .any(|topic| !jobs.synced_topics.contains(*topic)),
+        None => facts
+            .states
+            .noted_topics(NoteKind::FirstEnds, facts.mirror)
+            .iter()
+            .any(|topic| mirrored.contains(topic)),
+    };
+    is_unsynced && facts.setup.mirror.groups.sync
+}
+
+/// The selected group names, unless the source is known to list all groups. It does so for a
+/// principal that may read its ACLs, because both need Describe on the cluster.
+pub(crate) fn group_scopes_to_probe(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+) -> Option<Vec<Scope>> {
+    let needs_probe = syncs_groups(facts, survey) && facts.source.access.is_unknown();
+    needs_probe.then(|| Scope::of_all(&facts.setup.mirror.groups.filter.include))
+}
+
+pub(crate) fn compare_groups(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+    comparison: &mut Comparison,
+    unchecked: &mut Unchecked,
+) {
+    if comparison.topics.is_empty() || (facts.is_local && !facts.setup.mirror.groups.sync) {
+        return;
+    }
+    comparison.differences.extend(
+        unchecked
+            .known(CONSUMER_OFFSETS, hidden_groups(facts))
+            .flatten(),
+    );
+
+    // The other site's mirror may select other groups than this site's.
+    let noted = noted_groups(facts);
+    let compares_all = facts.is_local || awaits_first_sync(facts, survey);
+    let is_compared = |group: &&Arc<str>| compares_all || noted.contains(*group);
+
+    let on_source = &facts.details.groups.source;
+    if unchecked
+        .known(CONSUMER_OFFSETS, on_source.coverage.clone())
+        .is_none()
+    {
+        comparison.unread.insert(Area::Groups);
+    }
+
+    let migrating_pair = facts.pairing.and_then(PairRecords::migrating_pair);
+    let listed = on_source
+        .listed
+        .known()
+        .keys()
+        .chain(on_source.listed.unknown().keys());
+    for group in listed.filter(is_compared) {
+        let compared = compare_group(facts, group, &comparison.topics, migrating_pair.as_ref());
+        match unchecked.known(CONSUMER_OFFSETS, compared) {
+            Some(differences) => comparison.differences.extend(differences),
+            None => comparison.unread_groups.extend([Arc::clone(group)]),
+        }
+    }
+
+    if facts.is_local {
+        comparison
+            .differences
+            .extend(unmirrored_inputs(facts, &survey.moving));
+    }
+}
+
+fn hidden_groups(facts: &MirrorFacts<'_>) -> Result<Option<Difference>, Unread> {
+    let hidden = facts
+        .details
+        .hidden_groups
+        .require()?
+        .filter(|scopes| !scopes.is_empty());
+
+    Ok(hidden.map(|_| {
+        let detail = "their offsets are not synced, so they may skip records after a move";
+        Difference::named(
+            DifferenceKind::GroupsHidden,
+            None,
+            JobName::Groups.name(),
+            detail.to_owned(),
+        )
+        .with_known_cause()
+    }))
+}
+
+fn compare_group(
+    facts: &MirrorFacts<'_>,
+    group: &Arc<str>,
+    topics: &TopicNames,
+    migrating_pair: Option<&MigratingPair<'_>>,
+) -> Result<Vec<Difference>, Unread> {
+    let source = facts.details.groups.source.require(group)?;
+    let consumed: Vec<_> = source
+        .offsets
+        .keys()
+        .filter(|topic| topics.contains(*topic))
+        .collect();
+    if consumed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let destination = facts.details.groups.destination.require(group)?;
+
+    let states = BySide {
+        source,
+        destination,
+    };
+    let mut found: Vec<_> = consumed
+        .into_iter()
+        .filter_map(|topic| members_on_both(facts, group, topic, states))
+        .collect();
+
+    for (partition, on_source) in source
+        .commits()
+        .filter(|(name, _)| topics.contains(&name.topic))
+    {
+        // The comparison of the partitions reports a log that could not be read.
+        let (Ok(original), Ok(copy)) = (
+            facts.log(Side::Source, &partition),
+            facts.log(Side::Destination, &partition),
+        ) else {
+            continue;
+        };
+
+        // The other mirror of the pair reports a group that has not moved with its topic.
+        let on_destination = destination.offset(&partition);
+        if on_destination.is_some()
+            && migrating_pair.is_some_and(|pair| pair.has_copied(group, &partition, on_source))
+        {
+            continue;
+        }
+
+        let is_own = |offset| {
+            facts
+                .states
+                .is_own_commit(facts.mirror, group, &partition, offset)
+        };
+        let offset = OffsetFacts {
+            group: Arc::clone(group),
+            on_source,
+            on_destination,
+            is_own_commit: on_destination.is_some_and(is_own),
+            has_members: BySide {
+                source: source.readers_of(&partition.topic).is_some(),
+                destination: destination.active.is_some(),
+            },
+            may_read_copies: facts.has_prefix(),
+            source_start: *original.start(),
+            copy,
+            partition,
+        };
+        found.extend(offset_difference(&offset, facts.names()));
+    }
+    Ok(found)
+}
+
+/// With a prefix, each cluster is meant to have its own consumers.
+fn members_on_both(
+    facts: &MirrorFacts<'_>,
+    group: &str,
+    topic: &Arc<str>,
+    states: BySide<&GroupState>,
+) -> Option<Difference> {
+    if facts.has_prefix() {
+        return None;
+    }
+
+    let detail = format!(
+        "{} on {}, and {} on {}",
+        members_in_words(&states.source.readers_of(topic)?.members),
+        facts.source.name(),
+        members_in_words(&states.destination.readers_of(topic)?.members),
+        facts.destination.name()
+    );
+    Some(
+        Difference::named(DifferenceKind::GroupOnBoth, Some(topic), group, detail)
+            .with_known_cause(),
+    )
+}
+
+/// The topics that the groups of the `moving` topics read too, and that no mirror brings along.
+/// With a prefix, no application moves as a whole.
+fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Difference> {
+    if facts.has_prefix() {
+        return Vec::new();
+    }
+
+    let mut readers: BTreeMap<_, _> = facts
+        .measured
+        .jobs
+        .iter()
+        .flat_map(|jobs| &jobs.other_inputs)
+        .collect();
+    for (group, state) in facts.details.groups.source.listed.known() {
+        if state.offsets.keys().any(|topic| moving.contains(topic)) {
+            let others = state
+                .offsets
+                .keys()
+                .filter(|topic| !moving.contains(*topic));
+            readers.extend(others.map(|topic| (topic, group)));
+        }
+    }
+
+    let unmirrored = readers
+        .into_iter()
+        .filter(|(topic, _)| is_unmirrored(facts, topic));
+    unmirrored
+        .map(|(topic, group)| {
+            let detail = format!("group {} reads {topic}", in_prose(group));
+            Difference::named(DifferenceKind::UnmirroredInput, None, topic, detail)
+                .with_known_cause()
+        })
+        .collect()
+}
+
+fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
+    let claims = facts.states.topic_claims(facts.mirror, topic);
+    let has_mirror =
+        claims.own.is_some() || !claims.others.is_empty() || facts.active_side_of(topic).is_some();
+
+    let listed = facts.source.listed_topic(topic);
+    listed.is_some_and(|listed| may_be_mirrored(topic, listed.is_internal))
+        && !has_mirror
+        && !facts.setup.mirror.topics.filter.matches(topic)
+}
+
+/// The note about `mirror.groups.sync = false`.
+pub(crate) fn unsynced_groups(facts: &MirrorFacts<'_>, comparison: &Comparison) -> Option<Finding> {
+    let is_off = facts.is_local && !facts.setup.mirror.groups.sync;
+    if !is_off || comparison.topics.is_empty() || facts.source.listing.is_unknown() {
+        return None;
+    }
+
+    let destination = facts.destination.name();
+    let text = format!(
+        "consumer offsets are not synced to {destination} because mirror.groups.sync is false"
+    );
+    let remedy = format!("set the offsets of each group on {destination} before it starts there");
+    Some(Finding::new(
+        Severity::Note,
+        Code::NotConfigured,
+        text,
+        remedy,
+    ))
+}

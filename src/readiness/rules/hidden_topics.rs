@@ -1,0 +1,342 @@
+//! The findings about selected topics that the listing of the source lacks. An authorizer leaves
+//! out the topics that truemirror may not describe, so only a question by name tells a hidden topic
+//! from one that does not exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_config::Scope;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility};
+use truemirror_kafka::cluster::tools::PREFIXED;
+
+use super::probes::{PatternProbes, named_topics, pattern_probes};
+use super::words::{TOPICS_IN_COMMAND, in_words};
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+use crate::verdict::Severity::{Note, Obstacle, Wait};
+
+/// The most patterns that a sentence names.
+const PATTERNS_IN_SENTENCE: usize = 5;
+
+/// The answers of the source. A name without an answer is missing.
+type Answers = BTreeMap<Arc<str>, Visibility>;
+
+/// Whether the source has an authorizer, with its ACLs if truemirror may read them.
+#[derive(Clone, Copy)]
+enum Authorizer<'a> {
+    Absent,
+    Shown(&'a BTreeSet<AclRule>),
+    Unknown,
+}
+
+/// Why a pattern may match topics that truemirror does not see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    NamesHidden,
+    Unanswered,
+    AclsUnknown,
+}
+
+#[derive(Default)]
+pub(crate) struct HiddenTopics {
+    pub(crate) findings: Vec<Finding>,
+    /// The topics that the source may have, although its listing lacks them.
+    pub(crate) may_exist: BTreeSet<Arc<str>>,
+}
+
+/// The names about which the source must be asked.
+pub(crate) fn names_to_probe(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
+    if facts.source.listing.is_unknown() {
+        return Vec::new();
+    }
+
+    let mut names = unlisted_topics(facts);
+    names.extend(
+        probed_patterns(facts)
+            .into_iter()
+            .flat_map(|probes| probes.names),
+    );
+    names
+        .into_iter()
+        .filter(|name| !is_surely_visible(facts, name))
+        .collect()
+}
+
+fn is_surely_visible(facts: &MirrorFacts<'_>, name: &str) -> bool {
+    matches!(source_authorizer(facts,), Authorizer::Absent) || facts.source.topic_id(name).is_some()
+}
+
+fn probed_patterns<'f>(facts: &MirrorFacts<'f>) -> Vec<PatternProbes<'f>> {
+    let filter = &facts.setup.mirror.topics.filter;
+    match source_authorizer(facts) {
+        // A switch would not use this mirror, or a finding says that the source is silent.
+        _ if !facts.leads() || facts.source.listing.is_unknown() => Vec::new(),
+        Authorizer::Absent => Vec::new(),
+        Authorizer::Shown(acls) => pattern_probes(filter, acls),
+        Authorizer::Unknown => pattern_probes(filter, &BTreeSet::new()),
+    }
+}
+
+pub(crate) fn hidden_topics(facts: &MirrorFacts<'_>) -> HiddenTopics {
+    let unlisted = unlisted_topics(facts);
+    let authorizer = source_authorizer(facts);
+    let patterns = probed_patterns(facts);
+
+    let probes = patterns.iter().flat_map(|probes| &probes.names);
+    let visible = probes
+        .chain(&unlisted)
+        .filter(|name| is_surely_visible(facts, name));
+    let mut answers = facts.details.visibility.known().clone();
+    answers.extend(visible.map(|name| (Arc::clone(name), Visibility::Visible)));
+
+    let answered = |wanted: Option<Visibility>| -> Vec<Arc<str>> {
+        let has_answer = |name: &&Arc<str>| answers.get(*name).copied() == wanted;
+        unlisted.iter().filter(has_answer).cloned().collect()
+    };
+    let hidden = answered(Some(Visibility::Hidden));
+    let unanswered = answered(None);
+
+    let mut findings = Vec::from_iter(hidden_finding(facts, &hidden));
+    findings.extend(unanswered_finding(facts, &unanswered));
+    findings.extend(absent_finding(facts, answered(Some(Visibility::Visible))));
+    findings.extend(pattern_findings(facts, &patterns, &answers, authorizer));
+    HiddenTopics {
+        findings,
+        may_exist: hidden.into_iter().chain(unanswered).collect(),
+    }
+}
+
+/// The topics that `include` names or that the mirror copies, and that the source has not
+/// listed. Of a silent source, only those without a copy.
+fn unlisted_topics(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
+    let selector = &facts.situation.selector;
+    let mut names = named_topics(selector.filter());
+
+    if facts.source.listing.is_known() {
+        names.extend(facts.states.unstopped_topics(facts.mirror));
+        names.retain(|name| facts.source.lacks_topic(name));
+    } else {
+        names.retain(|name| facts.leads() && facts.destination.lacks_topic(name));
+    }
+
+    // No client needs the source's topic if the clients use the destination.
+    names.retain(|name| selector.selects_name(name) && !facts.active_at_destination.contains(name));
+    names
+}
+
+fn source_authorizer<'f>(facts: &MirrorFacts<'f>) -> Authorizer<'f> {
+    match facts.source.access.value().map(|access| &access.acls) {
+        Some(Some(acls)) => Authorizer::Shown(acls),
+        Some(None) => Authorizer::Absent,
+        None => Authorizer::Unknown,
+    }
+}
+
+fn hidden_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Finding> {
+    let first_topics = topics.chunks(TOPICS_IN_COMMAND).next()?;
+    let tools = &facts.source.tools;
+    let grant = tools.grant_each(&original_operations(), "--topic", first_topics);
+
+    let text = format!(
+        "truemirror is not authorized to access {} on {}, so the records are not being \
+         mirrored",
+        in_words(topics),
+        facts.source.name()
+    );
+    let remedy = format!(
+        "if no application needs them, remove the topic from mirror.topics. Otherwise remove \
+         any deny ACL, and grant the permissions: {grant}"
+    );
+    Some(Finding {
+        grantee: tools.grantee(),
+        ..Finding::new(Obstacle, Code::TopicHidden, text, remedy).about(topics)
+    })
+}
+
+fn unanswered_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Finding> {
+    if topics.is_empty() {
+        return None;
+    }
+
+    let source = facts.source.name();
+    let text = format!(
+        "{source} did not report whether it has {}, so {} may be missing records",
+        in_words(topics),
+        facts.destination.name()
+    );
+    let remedy = format!("try again when {source} is reachable");
+    Some(Finding::new(Wait, Code::TopicHidden, text, remedy).about(topics))
+}
+
+/// A name without a topic loses nothing, but it can be a typing error for a topic that is not
+/// copied then.
+fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<Finding> {
+    // A topic with a copy or a record has its own finding.
+    topics.retain(|name| {
+        facts.destination.lacks_topic(name) && facts.states.topic(facts.mirror, name).is_none()
+    });
+    if topics.is_empty() || !facts.leads() {
+        return None;
+    }
+
+    let text = format!(
+        "mirror.topics.include lists {}, which {} does not have",
+        in_words(&topics),
+        facts.source.name()
+    );
+    let remedy = "correct the name, unless the topic will be created later";
+    Some(Finding::new(Note, Code::TopicAbsent, text, remedy).about(topics))
+}
+
+/// One note for all patterns with the same doubt.
+fn pattern_findings(
+    facts: &MirrorFacts<'_>,
+    patterns: &[PatternProbes<'_>],
+    answers: &Answers,
+    authorizer: Authorizer<'_>,
+) -> Vec<Finding> {
+    let mut by_doubt: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
+    for probes in patterns {
+        if let Some(doubt) = doubt_about(probes, answers, authorizer) {
+            by_doubt.entry(doubt).or_default().push(probes.pattern);
+        }
+    }
+
+    by_doubt
+        .into_iter()
+        .map(|(doubt, patterns)| pattern_finding(facts, doubt, &patterns))
+        .collect()
+}
+
+fn pattern_finding(facts: &MirrorFacts<'_>, doubt: Doubt, patterns: &[&str]) -> Finding {
+    const BY_HAND: &str = "compare the topic lists of both clusters manually";
+
+    let source = facts.source.name();
+    let tools = &facts.source.tools;
+    let (cause, remedy, grantee) = match doubt {
+        Doubt::NamesHidden => (
+            "truemirror is not authorized to describe all matching topics",
+            format!(
+                "{BY_HAND}, or exclude the hidden topics, or remove any deny ACL and grant the \
+                 permissions: {}",
+                pattern_grants(facts, patterns)
+            ),
+            tools.grantee(),
+        ),
+        Doubt::Unanswered => (
+            "the cluster did not respond for all matching names",
+            "run the command again".to_owned(),
+            None,
+        ),
+        Doubt::AclsUnknown if tools.has_iam() => (
+            "an IAM policy may deny access to individual topics",
+            BY_HAND.to_owned(),
+            None,
+        ),
+        Doubt::AclsUnknown => (
+            "its ACLs cannot be listed",
+            format!(
+                "{BY_HAND}, or {}",
+                tools.grant(&["Describe"], &["--cluster"])
+            ),
+            tools.grantee(),
+        ),
+    };
+
+    let quoted: Vec<_> = patterns.iter().map(|text| format!("{text:?}")).collect();
+    let text = format!(
+        "{source} may have topics that match {} but are hidden from truemirror: {cause}",
+        abridged(&quoted, PATTERNS_IN_SENTENCE)
+    );
+    Finding {
+        grantee,
+        ..Finding::new(Note, Code::NotChecked, text, remedy)
+    }
+}
+
+/// The commands that let truemirror copy all matches of these patterns.
+fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
+    let scopes: BTreeSet<_> = patterns.iter().flat_map(|text| Scope::of(text)).collect();
+    let scopes = scopes.iter().filter(|scope| scope.can_have_topics());
+
+    let mut literal = Vec::new();
+    let mut prefixed = Vec::new();
+    for scope in scopes.take(TOPICS_IN_COMMAND) {
+        let resources = match scope {
+            Scope::Prefix(_) => &mut prefixed,
+            Scope::Name(_) | Scope::All => &mut literal,
+        };
+        resources.extend(["--topic", scope.name()]);
+    }
+    if !prefixed.is_empty() {
+        prefixed.extend(PREFIXED);
+    }
+
+    let tools = facts.source.tools.clone().without_prefix();
+    let commands: Vec<_> = [literal, prefixed]
+        .iter()
+        .filter(|resources| !resources.is_empty())
+        .map(|resources| tools.grant(&original_operations(), resources))
+        .collect();
+    commands.join("; ")
+}
+
+fn original_operations() -> Vec<&'static str> {
+    ORIGINAL.iter().map(|operation| operation.name).collect()
+}
+
+/// `None` if truemirror surely sees all matches of the pattern.
+fn doubt_about(
+    probes: &PatternProbes<'_>,
+    answers: &Answers,
+    authorizer: Authorizer<'_>,
+) -> Option<Doubt> {
+    let has_answer = |wanted: Option<Visibility>| {
+        let mut names = probes.names.iter();
+        names.any(|name| answers.get(name).copied() == wanted)
+    };
+
+    if has_answer(Some(Visibility::Hidden)) {
+        Some(Doubt::NamesHidden)
+    } else if has_answer(None) {
+        Some(Doubt::Unanswered)
+    } else if probes.is_open && matches!(authorizer, Authorizer::Unknown) {
+        Some(Doubt::AclsUnknown)
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Visibility::{Hidden, Visible};
+
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_checked_only_by_an_answer_for_each_of_its_names() {
+        let acls = BTreeSet::new();
+        let shown = Authorizer::Shown(&acls);
+        let unknown = Authorizer::Unknown;
+
+        for (second_answer, authorizer, is_open, wanted) in [
+            (Some(Visible), shown, true, None),
+            (Some(Visible), unknown, false, None),
+            (Some(Visible), unknown, true, Some(Doubt::AclsUnknown)),
+            (Some(Hidden), unknown, true, Some(Doubt::NamesHidden)),
+            (None, shown, true, Some(Doubt::Unanswered)),
+        ] {
+            let probes = PatternProbes {
+                pattern: "t.*",
+                names: ["t1".into(), "t2".into()].into(),
+                is_open,
+            };
+            let mut answers = Answers::from([("t1".into(), Visible)]);
+            answers.extend(second_answer.map(|answer| ("t2".into(), answer)));
+            assert_eq!(doubt_about(&probes, &answers, authorizer), wanted);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The note about revocations that do not reach the destination between two switches. Must not
+//! decide which: `domain::migration::acls` does.
+
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
+
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::{Finding, Severity};
+
+const ACLS_IN_TEXT: usize = 5;
+
+pub(crate) fn kept_acls_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let filter = &facts.setup.mirror.acls.filter;
+    if filter.is_empty() || facts.active_at_source.is_empty() {
+        return None;
+    }
+
+    let acls = BySide {
+        source: facts.source.access.value()?.acls.as_ref()?,
+        destination: facts.destination.access.value()?.acls.as_ref()?,
+    };
+    let withheld = facts.active_topics().withheld(acls, &facts.copied_acls());
+    let denials = withheld
+        .denials
+        .into_iter()
+        .filter(|rule| filter.matches(rule));
+
+    let lines: Vec<_> = withheld
+        .removals
+        .into_iter()
+        .map(|rule| format!("kept: {rule}"))
+        .chain(denials.map(|rule| format!("not synced: {rule}")))
+        .map(|line| line.escape_debug().to_string())
+        .collect();
+    let first_lines = lines.chunks(ACLS_IN_TEXT).next()?;
+
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let text = format!(
+        "truemirror did not sync {} ACL {} from {source} to {destination}, because this could \
+         lock out an application\n\
+         {}",
+        lines.len(),
+        if lines.len() == 1 {
+            "change"
+        } else {
+            "changes"
+        },
+        first_lines.join("\n")
+    );
+    let remedy = format!(
+        "make the same change on {destination} only if the application no longer needs access \
+         there"
+    );
+    Some(Finding::new(Severity::Note, Code::AclsKept, text, remedy))
+}

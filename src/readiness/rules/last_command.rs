@@ -1,0 +1,178 @@
+//! Finds the last switch or failover in the state topics. Must not compare the times of two sites:
+//! the direction of the topics says whose command counts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::commands::{Commands, PromotionCause, Scope};
+use truemirror_domain::state_topic::switch::SwitchStep;
+
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::{CommandKind, LastCommand};
+
+/// The end of the year 9999. RFC 3339 has no later time.
+const LATEST_TIME: Duration = Duration::from_secs(253_402_300_799);
+
+pub(crate) fn last_command(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
+    let (Some(pairing), Some(pair_states)) = (facts.pairing, facts.pair_states) else {
+        return last_stop(facts);
+    };
+
+    let active = active_side(facts)?;
+    let records = BySide {
+        source: pair_states.commands(&pairing.names.pair),
+        destination: facts.states.commands(facts.mirror),
+    };
+    let (kind, time_ms) = last_command_at(active, &records)?;
+
+    let clusters = BySide {
+        source: facts.source,
+        destination: facts.destination,
+    };
+    Some(LastCommand {
+        kind,
+        to: clusters[active].name().to_owned(),
+        time: utc_time(time_ms),
+    })
+}
+
+/// The cluster of a pair that has clients. If both have some, it is the source.
+fn active_side(facts: &MirrorFacts<'_>) -> Option<Side> {
+    if !facts.active_at_source.is_empty() || !facts.conflicts.is_empty() {
+        return Some(Side::Source);
+    }
+    if !facts.active_at_destination.is_empty() {
+        return Some(Side::Destination);
+    }
+
+    match facts.plan?.new_topics {
+        Direction::Source => Some(Side::Source),
+        Direction::Destination => Some(Side::Destination),
+        Direction::Conflict | Direction::Open => None,
+    }
+}
+
+/// A mirror without a pair records no command, but the watch on its source begins when a stop
+/// ends.
+fn last_stop(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
+    let times = facts.states.pick_topics(facts.mirror, |record| {
+        Some(record.source_watch.as_ref()?.began_ms)
+    });
+    let (topic, time_ms) = times.into_iter().max_by_key(|(_, time_ms)| *time_ms)?;
+
+    Some(LastCommand {
+        kind: kind_of_move(facts, &topic),
+        to: facts.destination.name().to_owned(),
+        time: utc_time(time_ms),
+    })
+}
+
+/// The command that has sent the clients of a stopped topic to the destination.
+pub(crate) fn kind_of_move(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> CommandKind {
+    if let Some(plan) = facts.plan {
+        let command = plan
+            .topics
+            .get(topic)
+            .and_then(|planned| planned.destination_command);
+        return command.map_or(CommandKind::Unknown, |command| kind_of(command.cause));
+    }
+
+    if facts.states.is_switched(facts.mirror, topic) {
+        return CommandKind::Switch;
+    }
+
+    let switch = facts.states.switch(facts.mirror);
+    match switch
+        .filter(|switch| switch.topics.contains(topic))
+        .map(|switch| switch.step)
+    {
+        Some(SwitchStep::Stop | SwitchStep::Writable) => CommandKind::Switch,
+        // The record of a switch stays if its topic is started again and fails over.
+        Some(SwitchStep::Done) => CommandKind::Unknown,
+        _ => CommandKind::Failover,
+    }
+}
+
+/// The kind and the time of the last command at one site. The other site has recorded the times of
+/// the commands that it has accepted, so all of these times come from the same clock.
+fn last_command_at(
+    site: Side,
+    records: &BySide<BTreeMap<Scope, Commands>>,
+) -> Option<(CommandKind, i64)> {
+    let accepted = records[site.other()]
+        .values()
+        .filter_map(|commands| Some((CommandKind::Unknown, commands.seen_ms?)));
+    let own = records[site]
+        .values()
+        .filter_map(|commands| commands.own)
+        .map(|command| (kind_of(command.cause), command.time_ms));
+
+    // Of equal times the last one wins, which has the kind.
+    accepted.chain(own).max_by_key(|(_, time_ms)| *time_ms)
+}
+
+const fn kind_of(cause: PromotionCause) -> CommandKind {
+    match cause {
+        PromotionCause::Switch => CommandKind::Switch,
+        PromotionCause::Failover | PromotionCause::NeedlessFailover => CommandKind::Failover,
+        PromotionCause::Release => CommandKind::Release,
+    }
+}
+
+/// Milliseconds since 1970 in the form 2026-12-31T00:55:44Z.
+pub(crate) fn utc_time(time_ms: i64) -> String {
+    let since_1970 = Duration::from_millis(time_ms.unsigned_abs()).min(LATEST_TIME);
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + since_1970).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::state_topic::commands::Promotion;
+
+    use super::*;
+
+    #[test]
+    fn only_the_clock_of_the_active_site_counts() {
+        use CommandKind::{Switch, Unknown};
+
+        let site = |own_ms: Option<i64>, seen_ms| {
+            let own = own_ms.map(|time_ms| Promotion {
+                time_ms,
+                cause: PromotionCause::Switch,
+                later_turn: None,
+            });
+            let commands = Commands {
+                own,
+                seen_ms,
+                ..Commands::default()
+            };
+            BTreeMap::from([(Scope::NewTopics, commands)])
+        };
+        let unread = BTreeMap::new;
+
+        for (active, standby, expected) in [
+            (site(None, None), site(None, None), None),
+            (site(Some(5), None), site(None, Some(5)), Some((Switch, 5))),
+            (
+                site(Some(5), Some(9)),
+                site(Some(9), None),
+                Some((Switch, 5)),
+            ),
+            (site(Some(5), None), unread(), Some((Switch, 5))),
+            (unread(), site(None, Some(5)), Some((Unknown, 5))),
+        ] {
+            let records = BySide {
+                source: active,
+                destination: standby,
+            };
+            assert_eq!(
+                last_command_at(Side::Source, &records),
+                expected,
+                "{records:?}"
+            );
+        }
+    }
+}

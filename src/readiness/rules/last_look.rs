@@ -1,0 +1,67 @@
+//! The rules that a switch applies once more before its point of no return: no group may skip a
+//! record. A difference gets no grace period here.
+
+use truemirror_domain::seen::Unread;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::differences::{DifferenceKind, NotedDifferences};
+
+use super::comparison::{compare_clusters, log_differences};
+use super::differences::difference_findings;
+use super::groups::CONSUMER_OFFSETS;
+use super::late_groups::late_group_findings;
+use super::standby_start::standby_start_findings;
+use super::topics::TopicSurvey;
+use super::unchecked::Unchecked;
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+
+/// The findings that keep the moving topics from being stopped now. The worst comes first.
+pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
+    let moving = &survey.moving;
+    let mut unchecked = Unchecked::default();
+    unchecked.known(CONSUMER_OFFSETS, require_both_clusters(facts));
+
+    let of_logs = log_differences(facts, moving);
+    let mut findings = standby_start_findings(facts, &of_logs, &mut unchecked);
+    findings.extend(late_group_findings(facts, &mut unchecked));
+
+    // The switch itself has just compared the logs and synced the offsets.
+    let mut comparison =
+        compare_clusters(facts, survey, moving.clone(), Vec::new(), &mut unchecked);
+    comparison.differences.retain(|one| {
+        matches!(
+            one.subject.kind,
+            DifferenceKind::OffsetAhead | DifferenceKind::GroupsHidden
+        )
+    });
+    findings.extend(difference_findings(
+        facts,
+        &comparison,
+        &NotedDifferences::new(),
+    ));
+
+    findings.retain(|finding| {
+        finding.topics.is_empty()
+            || finding
+                .topics
+                .iter()
+                .any(|topic| moving.contains(topic.as_str()))
+    });
+    findings.extend(unchecked.into_findings(&[]));
+    findings.retain(Finding::blocks_switch);
+    findings.sort_by_key(|finding| finding.severity);
+    findings
+}
+
+fn require_both_clusters(facts: &MirrorFacts<'_>) -> Result<(), Unread> {
+    facts.source.listing.require()?;
+    facts.destination.listing.require()?;
+
+    if facts.situation.unread.contains(&Side::Destination) {
+        return Err(Unread::Incomplete(format!(
+            "the state topic on {} is not read to its end",
+            facts.destination.name()
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,251 @@
+//! The findings about groups that move later than one of their topics, and would skip records
+//! there. Since that topic's switch, somebody may have committed for the group on the new cluster,
+//! retention may have deleted records, and the topic may have got more partitions.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::Unread;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::GroupState;
+use truemirror_kafka::cluster::tools::in_prose;
+
+use super::left_groups::switched_topics;
+use super::skips::{Skip, accept_step, rewind_step};
+use super::unchecked::{Check, Unchecked};
+use super::words::{group_list, in_words, topics_of};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::{Finding, Severity};
+
+const LATE_GROUPS: Check = Check {
+    severity: Severity::Wait,
+    subject: "the offsets of groups in topics that have already moved",
+};
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// The group's offset is higher on the new cluster.
+    Ahead,
+    /// The new cluster has deleted the records.
+    Deleted,
+    /// Like `Ahead`, but only the new cluster has the records. That is also how a group looks whose
+    /// consumers of this topic have moved and are stopped now.
+    AheadInNewRecords,
+    /// The group has no offset in a partition that was added on the new cluster.
+    NewPartition,
+}
+
+/// A group whose offsets in a switched topic still count on the old cluster.
+pub(crate) struct LateGroup<'f> {
+    name: &'f Arc<str>,
+    pub(crate) topic: &'f Arc<str>,
+    states: BySide<&'f GroupState>,
+}
+
+pub(crate) fn late_groups<'f>(facts: &MirrorFacts<'f>) -> Vec<LateGroup<'f>> {
+    let switched = switched_topics(facts);
+    if switched.is_empty() || !facts.setup.mirror.groups.sync {
+        return Vec::new();
+    }
+
+    let mut late = Vec::new();
+    for (name, source) in facts.details.groups.source.listed.known() {
+        // The rule about the groups that are left behind reports a group that is unknown.
+        let Ok(destination) = facts.details.groups.destination.require(name) else {
+            continue;
+        };
+
+        let states = BySide {
+            source,
+            destination,
+        };
+        let topics = source
+            .offsets
+            .keys()
+            .filter(|topic| switched.contains(*topic));
+        late.extend(
+            topics
+                .map(|topic| LateGroup {
+                    name,
+                    topic,
+                    states,
+                })
+                .filter(|group| has_yet_to_move(facts, group)),
+        );
+    }
+    late
+}
+
+fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
+    let BySide {
+        source: old,
+        destination: new,
+    } = group.states;
+    let has_readers_on_old = old.readers_of(group.topic).is_some();
+    if new.active.is_some() && !has_readers_on_old {
+        return false;
+    }
+
+    // The reverse mirror of a pair syncs the offsets of a group that has moved, with a delay.
+    let trails_new_cluster = |(name, on_old): (TopicPartition, i64)| {
+        let is_synced_back =
+            facts
+                .pairing
+                .zip(facts.pair_states)
+                .is_some_and(|(pairing, states)| {
+                    states.is_own_commit(&pairing.names.pair, group.name, &name, on_old)
+                });
+        is_synced_back && new.offset(&name) > Some(on_old)
+    };
+    let commits = || old.commits().filter(|(name, _)| name.topic == *group.topic);
+    if !has_readers_on_old && commits().any(trails_new_cluster) {
+        return false;
+    }
+
+    let is_ahead_on_old = commits().any(|(name, on_old)| Some(on_old) > new.offset(&name));
+    is_ahead_on_old
+        || old
+            .offsets
+            .keys()
+            .any(|topic| facts.active_at_source.contains(topic))
+}
+
+pub(crate) fn late_group_findings(
+    facts: &MirrorFacts<'_>,
+    unchecked: &mut Unchecked,
+) -> Vec<Finding> {
+    let mut by_cause = BTreeMap::<Cause, (Vec<Skip>, TopicNames)>::new();
+    for group in late_groups(facts) {
+        for partition in facts.destination.listed_partitions(group.topic) {
+            let found = unchecked.known(LATE_GROUPS, skipped_offsets(facts, &group, &partition));
+            let Some((cause, offsets)) = found.flatten() else {
+                continue;
+            };
+
+            // The group moves with the switch of any of its topics.
+            let (skips, topics) = by_cause.entry(cause).or_default();
+            let consumed = group.states.source.offsets.keys();
+            topics.extend(
+                consumed
+                    .filter(|topic| facts.active_side_of(topic).is_some())
+                    .cloned(),
+            );
+            skips.push(Skip {
+                group: Arc::clone(group.name),
+                partition,
+                offsets,
+            });
+        }
+    }
+
+    let findings = by_cause.into_iter().filter_map(|(cause, (skips, topics))| {
+        Some(skip_finding(facts, cause, &skips)?.about(topics))
+    });
+    findings.collect()
+}
+
+fn skipped_offsets(
+    facts: &MirrorFacts<'_>,
+    group: &LateGroup<'_>,
+    name: &TopicPartition,
+) -> Result<Option<(Cause, Range<i64>)>, Unread> {
+    let new_log = facts.log(Side::Destination, name)?;
+    let on_new = group.states.destination.offset(name);
+    let Some(on_old) = group.states.source.offset(name) else {
+        let is_added = facts
+            .states
+            .partition(&MirrorPartition::new(
+                facts.mirror,
+                &name.topic,
+                name.partition,
+            ))
+            .is_none();
+        let records = *new_log.start()..*new_log.end();
+        return Ok((is_added && on_new.is_none() && !records.is_empty())
+            .then_some((Cause::NewPartition, records)));
+    };
+
+    let old_log = facts.log(Side::Source, name)?;
+    let position = on_old
+        .max(*old_log.start())
+        .max(facts.configured_start(name));
+    let skipped = position..on_new.unwrap_or(0).max(*new_log.start());
+
+    let is_on_old = position < *old_log.end();
+    let is_on_new = position >= *new_log.start();
+    let cause = match (is_on_old, is_on_new) {
+        (true, true) => Some(Cause::Ahead),
+        (true, false) => Some(Cause::Deleted),
+        (false, true) => Some(Cause::AheadInNewRecords),
+        (false, false) => None,
+    };
+    Ok(cause
+        .filter(|_| !skipped.is_empty())
+        .map(|cause| (cause, skipped)))
+}
+
+fn skip_finding(facts: &MirrorFacts<'_>, cause: Cause, skips: &[Skip]) -> Option<Finding> {
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let Skip {
+        group,
+        partition,
+        offsets,
+    } = skips.first()?;
+    let Range { start, end } = offsets;
+
+    let higher_offset = format!(
+        "has committed offset {start} for {partition} on {source}, but {end} on {destination}"
+    );
+    let (severity, detail, remedy) = match cause {
+        Cause::Ahead => (
+            Severity::Obstacle,
+            higher_offset,
+            format!(
+                "{}\n{}",
+                rewind_step(facts, skips),
+                accept_step(facts, skips)
+            ),
+        ),
+        Cause::Deleted => (
+            Severity::Obstacle,
+            format!(
+                "needs {partition} from offset {start}, but would resume at {end} on \
+                 {destination}, which has deleted the oldest records"
+            ),
+            format!(
+                "let the group consume these records on {source}\n{}",
+                accept_step(facts, skips)
+            ),
+        ),
+        Cause::AheadInNewRecords => (
+            Severity::Note,
+            higher_offset,
+            format!(
+                "unless its consumers have processed these records, {}",
+                rewind_step(facts, skips)
+            ),
+        ),
+        Cause::NewPartition => (
+            Severity::Task,
+            format!("has no offset for {partition}, which was added after the switch"),
+            rewind_step(facts, skips),
+        ),
+    };
+
+    let text = format!(
+        "these groups may skip records of the moved {} when they follow to {destination}: {}\n\
+         {} {detail}",
+        in_words(&topics_of(skips.iter().map(|skip| &skip.partition))),
+        group_list(skips.iter().map(|skip| &skip.group)),
+        in_prose(group)
+    );
+    Some(Finding::new(severity, Code::OffsetsDiffer, text, remedy))
+}

@@ -1,0 +1,116 @@
+//! The finding about groups whose commits lie in front of a copy that began late, with
+//! `topics.start`. These groups would skip records at the destination.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::late_start::LateStart;
+
+use super::unchecked::{Check, Unchecked};
+use super::words::{group_list, in_words};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::{Finding, Severity};
+
+const READERS: Check = Check {
+    severity: Severity::Task,
+    subject: "which groups still need records from before mirroring started",
+};
+
+pub(crate) fn late_starts(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+) -> BTreeMap<Arc<str>, LateStart> {
+    let mut notes = facts.states.late_starts(facts.mirror);
+    notes.retain(|name, note| moving.contains(name) && !note.first_offsets.is_empty());
+    notes
+}
+
+pub(crate) fn late_start_finding(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+    unchecked: &mut Unchecked,
+) -> Option<Finding> {
+    let notes = late_starts(facts, moving);
+    if notes.is_empty() {
+        return None;
+    }
+
+    // The destination has copies of the commits, so it serves if the source is silent.
+    let side = if facts.source.listing.is_known() {
+        Side::Source
+    } else {
+        Side::Destination
+    };
+    let listed = facts.details.groups[side].all();
+
+    let mut groups = BTreeSet::new();
+    let mut topics = BTreeSet::new();
+    for (group, state) in listed.filter_map(|group| unchecked.known(READERS, group)) {
+        for (partition, committed) in state.commits() {
+            let Some(note) = notes.get(&partition.topic) else {
+                continue;
+            };
+
+            let ids =
+                BySide::from_fn(|side| facts.cluster(side).last_listing.topic_id(&partition.topic));
+            let copy_start = note.first_offset(partition.partition, ids.source, ids.destination);
+            if can_skip_records(side, committed, copy_start) {
+                groups.insert(group);
+                topics.insert(partition.topic);
+            }
+        }
+    }
+    if groups.is_empty() {
+        return None;
+    }
+
+    let groups = group_list(groups);
+    let topics = Vec::from_iter(topics);
+    let text = format!(
+        "the older records of {} were not mirrored, so these groups may skip records on {}: \
+         {groups}",
+        in_words(&topics),
+        facts.destination.name()
+    );
+    let remedy = format!(
+        "let them catch up on {}, or delete them",
+        facts.source.name()
+    );
+    Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))
+}
+
+/// True if a group with this commit at this side may need records in front of the copy.
+fn can_skip_records(side: Side, committed: i64, copy_start: i64) -> bool {
+    let is_in_front = match side {
+        Side::Source => committed < copy_start,
+        // A commit in front of the start is copied as the start, so the two look the same here.
+        Side::Destination => committed <= copy_start,
+    };
+    copy_start > 0 && is_in_front
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_at_the_start_is_in_doubt_only_without_the_source() {
+        let cases = [
+            (Side::Source, 99, 100, true),
+            (Side::Source, 100, 100, false),
+            (Side::Destination, 100, 100, true),
+            (Side::Destination, 101, 100, false),
+            (Side::Destination, 0, 0, false),
+        ];
+        for (side, committed, copy_start, expected) in cases {
+            assert_eq!(
+                can_skip_records(side, committed, copy_start),
+                expected,
+                "{side} {committed}"
+            );
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Applies all rules to one mirror, and puts its verdict together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::comparison::Comparison;
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
+use truemirror_domain::side::Side;
+use truemirror_domain::topics::rescue::is_rescue_topic;
+use truemirror_inventory::ClusterFacts;
+
+use super::clusters::{changed_prefix, cluster_findings, other_source};
+use super::comparison::{compare_clusters, log_differences};
+use super::config_mismatches::config_mismatch_findings;
+use super::conflict::conflict_finding;
+use super::differences::difference_findings;
+use super::durability::durability_findings;
+use super::failover_loss::failover_loss;
+use super::finishing::running_finish;
+use super::first_copy::{copied_offsets, first_copy_finding};
+use super::foreign_writes::foreign_write_findings;
+use super::groups::unsynced_groups;
+use super::kept_acls::kept_acls_finding;
+use super::last_command::last_command;
+use super::late_groups::late_group_findings;
+use super::late_start::late_start_finding;
+use super::left_groups::left_group_findings;
+use super::old_fences::old_fence_finding;
+use super::pair::pair_findings;
+use super::partition_counts::count_partitions;
+use super::pending_offsets::pending_offset_findings;
+use super::processes::{process_findings, processes};
+use super::rights::rights_findings;
+use super::shortfall::await_move;
+use super::size_limits::size_limit_findings;
+use super::standby_start::standby_start_findings;
+use super::tasks::task_findings;
+use super::topic_findings::{selected_only_there, topic_findings};
+use super::topics::TopicSurvey;
+use super::unchecked::Unchecked;
+use crate::depth::Depth;
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Severity::Wait;
+use crate::verdict::{ClusterState, Finding, Verdict};
+
+/// A verdict before the doubts that concern both mirrors of a pair.
+pub(crate) struct Inspection {
+    pub(crate) verdict: Verdict,
+    /// `None` unless the depth asks for it.
+    pub(crate) loss: Option<Loss>,
+}
+
+/// False if the depth leaves the findings out, or if the mirror has ended.
+pub(crate) fn has_findings(facts: &MirrorFacts<'_>) -> bool {
+    facts.situation.depth >= Depth::Findings && !facts.finished().is_whole_mirror
+}
+
+/// Why the topics cannot be judged at all.
+pub(crate) fn why_unjudged(facts: &MirrorFacts<'_>) -> Option<Unknown> {
+    if changed_prefix(facts).is_some() {
+        Some(Unknown::OtherPrefix)
+    } else if other_source(facts).is_some() {
+        Some(Unknown::OtherSource)
+    } else {
+        // The records of a silent destination would be old.
+        facts
+            .destination
+            .listing
+            .is_unknown()
+            .then_some(Unknown::DestinationSilent)
+    }
+}
+
+pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspection {
+    let mut verdict = Verdict {
+        mirror: facts.mirror.to_string(),
+        pair: facts.pairing.map(|pairing| pairing.names.pair.to_string()),
+        is_local: facts.is_local,
+        source: cluster_state(facts, facts.source, facts.active_at_source),
+        destination: cluster_state(facts, facts.destination, facts.active_at_destination),
+        copies_commits: facts.is_local.then_some(facts.setup.mirror.groups.sync),
+        processes: processes(facts),
+        fences_source: fences_source(facts),
+        last_command: last_command(facts),
+        read_age_seconds: read_ages(facts),
+        topic_prefix: facts.setup.mirror.topics.filter.prefix.text().to_owned(),
+        ..Verdict::default()
+    };
+
+    let finished = facts.finished();
+    verdict.is_finished = finished.is_whole_mirror;
+    verdict.source.finished_topics = finished.active_on(Side::Source).count();
+    verdict.destination.finished_topics = finished.active_on(Side::Destination).count();
+    verdict.findings.extend(running_finish(facts));
+    if !has_findings(facts) {
+        return Inspection {
+            verdict,
+            loss: None,
+        };
+    }
+
+    let mut findings = cluster_findings(facts, &verdict);
+    findings.extend(pair_findings(facts));
+    findings.extend(running_switch(facts));
+
+    let mut unchecked = Unchecked::default();
+    findings.extend(process_findings(facts, &mut unchecked));
+    findings.extend(conflict_finding(facts));
+    findings.extend(changed_prefix(facts));
+
+    let unjudged = why_unjudged(facts);
+    if unjudged.is_none() {
+        verdict.topics = survey.moving.iter().map(ToString::to_string).collect();
+        verdict.comparison = Some(add_topic_findings(
+            facts,
+            survey,
+            &mut findings,
+            &mut unchecked,
+        ));
+    }
+    findings.extend(unchecked.into_findings(&findings));
+
+    let loss = match unjudged {
+        _ if facts.situation.depth < Depth::Lag => None,
+        Some(cause) => Some(Loss::unknown(cause)),
+        None => {
+            verdict.copied = copied_offsets(facts, &survey.moving).ok();
+            verdict.partitions = count_partitions(facts, survey);
+            Some(failover_loss(facts, &survey.moving, &findings))
+        }
+    };
+
+    replace_futile_waits(&mut findings);
+    findings.retain(|finding| {
+        finding.topics.is_empty() || !finding.topics.iter().all(|topic| finished.has(topic))
+    });
+    verdict.findings.extend(findings);
+    Inspection { verdict, loss }
+}
+
+fn cluster_state(
+    facts: &MirrorFacts<'_>,
+    cluster: &ClusterFacts,
+    active: &BTreeSet<Arc<str>>,
+) -> ClusterState {
+    // Only a response to a request by name has topics that do not exist.
+    let deleted_rescue_topics = cluster.contact.value().into_iter().flat_map(|response| {
+        let names = response.topics.keys();
+        names.filter(|name| is_rescue_topic(name) && response.id_of(name).is_none())
+    });
+
+    ClusterState {
+        name: cluster.name().to_owned(),
+        bootstrap_servers: cluster.bootstrap_servers.clone(),
+        answers: match &cluster.contact {
+            Seen::Unknown(Unread::NotAsked) => None,
+            contact => Some(contact.is_known()),
+        },
+        is_hindered: matches!(cluster.contact, Seen::Unknown(Unread::Blocked(_))),
+        active_topics: active.len() + facts.conflicts.len(),
+        finished_topics: 0,
+        deleted_rescue_topics: deleted_rescue_topics.map(ToString::to_string).collect(),
+    }
+}
+
+/// Rounded up, so that no age is understated.
+fn read_ages(facts: &MirrorFacts<'_>) -> BTreeMap<String, u64> {
+    let ages = facts.measured.jobs.iter().flat_map(|jobs| &jobs.ages);
+    ages.map(|(job, age)| (job.name().to_owned(), age.as_secs().saturating_add(1)))
+        .collect()
+}
+
+fn fences_source(facts: &MirrorFacts<'_>) -> Option<bool> {
+    let has_authorizer = facts.source.access.value()?.acls.is_some();
+    if has_authorizer {
+        facts.setup.fences_standby
+    } else {
+        Some(false)
+    }
+}
+
+fn running_switch(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let text = facts.states.switch(facts.mirror)?.words()?;
+    let remedy = await_move(facts);
+    Some(Finding::new(Wait, Code::SwitchRuns, text, remedy))
+}
+
+/// The rules run in two stages. The blockers of the first explain all differences of their
+/// topics, so the second compares only the other topics.
+fn add_topic_findings(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+    findings: &mut Vec<Finding>,
+    unchecked: &mut Unchecked,
+) -> Comparison {
+    let moving = &survey.moving;
+    let of_logs = log_differences(facts, moving);
+
+    findings.extend(topic_findings(facts, survey));
+    findings.extend(foreign_write_findings(facts, &of_logs, unchecked));
+    findings.extend(first_copy_finding(facts, moving, unchecked));
+    let standby_start = standby_start_findings(facts, &of_logs, unchecked);
+
+    let comparison = compare_clusters(
+        facts,
+        survey,
+        unexplained_topics(moving, findings),
+        of_logs,
+        unchecked,
+    );
+    findings.extend(difference_findings(
+        facts,
+        &comparison,
+        &facts.states.differences(facts.mirror),
+    ));
+    findings.extend(pending_offset_findings(facts, moving, findings));
+    findings.extend(unsynced_groups(facts, &comparison));
+
+    findings.extend(rights_findings(facts, moving));
+    findings.extend(old_fence_finding(facts, moving, unchecked));
+    findings.extend(kept_acls_finding(facts));
+    findings.extend(task_findings(facts, unchecked));
+    findings.extend(late_start_finding(facts, moving, unchecked));
+    findings.extend(size_limit_findings(facts, unchecked));
+    findings.extend(config_mismatch_findings(facts));
+    findings.extend(durability_findings(facts, moving, unchecked));
+    findings.extend(standby_start);
+    findings.extend(selected_only_there(facts, moving));
+    findings.extend(left_group_findings(facts, unchecked));
+    findings.extend(late_group_findings(facts, unchecked));
+    comparison
+}
+
+/// The `moving` topics without a finding that blocks their switch. Such a finding, like a pause or
+/// a first copy, explains all differences of its topics.
+fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTreeSet<Arc<str>> {
+    let mut topics = moving.clone();
+    let blocking = findings.iter().filter(|finding| finding.blocks_switch());
+    for explained in blocking.flat_map(|finding| &finding.topics) {
+        topics.remove(explained.as_str());
+    }
+    topics
+}
+
+/// Without a process no wait ends, so these findings get the remedy that starts one.
+fn replace_futile_waits(findings: &mut [Finding]) {
+    let Some(no_process) = findings.iter().find(|finding| finding.is(Code::NoProcess)) else {
+        return;
+    };
+    let start = no_process.remedy.clone();
+
+    for finding in findings {
+        if finding.rules().needs_process {
+            finding.remedy.clone_from(&start);
+        }
+    }
+}

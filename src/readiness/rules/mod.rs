@@ -1,0 +1,55 @@
+//! The rules: pure functions from facts to findings. They cannot send a request or read a clock.
+//!
+//! A rule that needs a fact calls `require`, and passes a failed read on to `unchecked`, which
+//! reports it as `not-checked`. `wanted` says what must be read, and `mirror` applies the rules in
+//! their order.
+
+pub(crate) mod applications;
+pub(crate) mod causes;
+pub(crate) mod clusters;
+pub(crate) mod commits_ahead;
+pub(crate) mod comparison;
+pub(crate) mod conclusion;
+pub(crate) mod config_mismatches;
+pub(crate) mod conflict;
+pub(crate) mod deletions;
+pub(crate) mod differences;
+pub(crate) mod durability;
+pub(crate) mod early_rescues;
+pub(crate) mod failover_loss;
+pub(crate) mod failures;
+pub(crate) mod finish;
+pub(crate) mod finishing;
+pub(crate) mod first_copy;
+pub(crate) mod foreign_writes;
+pub(crate) mod groups;
+pub(crate) mod hidden_topics;
+pub(crate) mod kept_acls;
+pub(crate) mod last_command;
+pub(crate) mod last_look;
+pub(crate) mod late_groups;
+pub(crate) mod late_records;
+pub(crate) mod late_start;
+pub(crate) mod left_groups;
+pub(crate) mod mirror;
+pub(crate) mod old_fences;
+pub(crate) mod pair;
+pub(crate) mod partition_counts;
+pub(crate) mod pending_offsets;
+pub(crate) mod probes;
+pub(crate) mod processes;
+pub(crate) mod rescue_topics;
+pub(crate) mod rights;
+pub(crate) mod shortfall;
+pub(crate) mod size_limits;
+pub(crate) mod skips;
+pub(crate) mod slow_partitions;
+pub(crate) mod standby_start;
+pub(crate) mod tasks;
+mod tests;
+pub(crate) mod topic_findings;
+pub(crate) mod topics;
+pub(crate) mod unchecked;
+pub(crate) mod unconfirmed;
+pub(crate) mod wanted;
+pub(crate) mod words;

@@ -1,0 +1,83 @@
+//! The finding about a write fence whose record was lost with its cluster. Such an ACL outlives its
+//! topic, and denies writes to the next topic of that name.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::Side;
+use truemirror_domain::topics::read_only;
+
+use super::unchecked::{Check, Unchecked};
+use super::words::{TOPICS_IN_COMMAND, in_words};
+use crate::facts::mirror::{MirrorFacts, sum_of_ends};
+use crate::facts::situation::TopicNames;
+use crate::verdict::{Finding, Severity};
+
+const OLD_FENCES: Check = Check {
+    severity: Severity::Task,
+    subject: "an ACL that denies Write to all users",
+};
+
+/// The ACLs of a cluster that deny Write only until a stop. `own_states` is the state topic of that
+/// cluster, and `other_states` that of the other one.
+pub(crate) fn recorded_fences(
+    own_states: Option<&ReadModel>,
+    other_states: Option<&ReadModel>,
+) -> BTreeSet<AclRule> {
+    let mut rules = other_states
+        .cloned()
+        .unwrap_or_default()
+        .fence_rules(own_states);
+
+    let records = own_states.map(ReadModel::topics_of_all).unwrap_or_default();
+    let denied = records.iter().filter(|(_, record)| record.write_denied);
+    rules.extend(denied.map(|(name, _)| read_only::rule(name)));
+    rules
+}
+
+/// Those of the `moving` topics of a pair that have such an ACL on the source.
+pub(crate) fn unrecorded_fences(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Arc<str>> {
+    let acls = facts
+        .source
+        .access
+        .value()
+        .and_then(|access| access.acls.as_ref());
+    let Some(acls) = acls.filter(|_| facts.pairing.is_some()) else {
+        return Vec::new();
+    };
+
+    let recorded = LazyCell::new(|| recorded_fences(facts.pair_states, Some(facts.states)));
+    let is_unrecorded = |fence| acls.contains(&fence) && !recorded.contains(&fence);
+    moving
+        .iter()
+        .filter(|topic| is_unrecorded(read_only::rule(topic)))
+        .cloned()
+        .collect()
+}
+
+/// A topic with records can be closed on purpose.
+pub(crate) fn old_fence_finding(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+    unchecked: &mut Unchecked,
+) -> Option<Finding> {
+    let mut fenced = unrecorded_fences(facts, moving);
+    fenced.retain(|topic| {
+        let ends = unchecked.known_of(OLD_FENCES, topic, facts.end_offsets(Side::Source, topic));
+        ends.is_some_and(|ends| sum_of_ends(&ends) == 0)
+    });
+    let first_topics = fenced.chunks(TOPICS_IN_COMMAND).next()?;
+
+    let text = format!(
+        "{} denies Write to all users on the empty {}, and no mirror manages this ACL",
+        facts.source.name(),
+        in_words(&fenced)
+    );
+    let command = facts.source.tools.allow_writes_to_each(first_topics);
+    let remedy = format!("remove it: {command}");
+    Some(Finding::new(Severity::Task, Code::RightsMissing, text, remedy).about(fenced))
+}

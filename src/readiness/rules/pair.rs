@@ -1,0 +1,72 @@
+//! The findings about a pair whose two sites do not work together, or both have active topics.
+
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::failback::snapshot::{Direction, Link};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::Side;
+
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+use crate::verdict::Severity::{Note, Obstacle, Task};
+
+pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
+    let pairing = match facts.pairing {
+        Some(pairing) if facts.is_local && facts.source.listing.is_known() => pairing,
+        _ => return Vec::new(),
+    };
+    let mut findings = Vec::new();
+
+    let link = pairing.link;
+    // The verdict on the pair says that no process runs there, with the same remedy.
+    let is_not_started =
+        link == Link::NeverRan && facts.source.members.value().is_none_or(Vec::is_empty);
+    if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
+        // Without the other state topic, the clients can have moved to the source unnoticed.
+        let may_have_moved = link == Link::Unreadable && !facts.leads();
+        let severity = if may_have_moved { Obstacle } else { Task };
+        findings.push(Finding::new(severity, Code::PairBroken, text, remedy));
+    }
+
+    let both_have_clients =
+        !facts.active_at_source.is_empty() && !facts.active_at_destination.is_empty();
+    if both_have_clients {
+        findings.extend(place_of_new_topics(facts));
+    }
+    if both_have_clients && facts.plan.map(Plan::cluster_settings) == Some(Direction::Open) {
+        let text = "both clusters have had clients from the start, so quotas and group configs \
+                    are not synced";
+        let remedy = "change them on both clusters until you switch all topics to one cluster";
+        findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
+    }
+
+    let policy = facts.setup.mirror.policy.on_divergence;
+    if link == Link::Mutual && policy == OnDivergence::Fail {
+        let site = facts.destination.name();
+        let text = format!("truemirror will not repair {site} when it comes back after a failover");
+        let remedy = format!(
+            "set on_divergence = \"recreate\" or \"truncate\" in the mirror.policy of {site}"
+        );
+        findings.push(Finding::new(Note, Code::PairBroken, text, remedy));
+    }
+    findings
+}
+
+/// Says where new topics belong while both clusters have active topics.
+fn place_of_new_topics(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let side = match facts.plan?.new_topics {
+        Direction::Source => Side::Source,
+        Direction::Destination => Side::Destination,
+        Direction::Conflict | Direction::Open => return None,
+    };
+    let default = facts.cluster(side).name();
+    let other = facts.cluster(side.other()).name();
+
+    let text =
+        format!("both clusters have active topics; new topics are active on {default} by default");
+    let remedy = format!(
+        "for an application on {other}, create its topic only there, or switch the topic to \
+         {other} before the application starts"
+    );
+    Some(Finding::new(Note, Code::NewTopics, text, remedy))
+}

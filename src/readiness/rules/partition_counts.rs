@@ -1,0 +1,57 @@
+//! Counts the partitions of a mirror by their recorded states. Both sites of a pair read these
+//! records, so the active site knows them without a process of the standby.
+
+use std::collections::BTreeSet;
+
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
+use truemirror_wire::reason_text;
+
+use super::causes::UnreadyCause;
+use super::topics::TopicSurvey;
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::PartitionCounts;
+
+/// `None` until the state topic is read.
+pub(crate) fn count_partitions(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+) -> Option<PartitionCounts> {
+    if !facts.states.is_loaded() {
+        return None;
+    }
+    let records = facts.states.partitions_of(facts.mirror);
+    let unprepared = survey.topics_with(|cause| matches!(cause, UnreadyCause::Unprepared(_)));
+
+    let mut counts = PartitionCounts::default();
+    for name in survey
+        .moving
+        .iter()
+        .chain(survey.without_original())
+        .collect::<BTreeSet<_>>()
+    {
+        // The source can have partitions without a copy. If it is silent or has lost the topic, the
+        // copies must do.
+        let listed = facts
+            .source
+            .listed_topic(name)
+            .or_else(|| facts.destination.listed_topic(name));
+        for index in listed.into_iter().flat_map(|topic| topic.partitions.keys()) {
+            let record = records.get(&MirrorPartition::new(facts.mirror, name, *index));
+            let state = if unprepared.contains(name) {
+                PartitionState::Failed
+            } else {
+                record.map(PartitionValue::shown_state).unwrap_or_default()
+            };
+            *counts.by_state.entry(state.to_string()).or_default() += 1;
+            counts.under_repair += usize::from(record.is_some_and(is_under_repair));
+        }
+    }
+    Some(counts)
+}
+
+fn is_under_repair(record: &PartitionValue) -> bool {
+    let reason = record.error_message.as_deref().map(reason_text::decode);
+    record.state == PartitionState::Failed
+        && reason.is_some_and(|reason| reason.is_repaired_unaided())
+}

@@ -1,0 +1,684 @@
+//! The findings about applications that could not work at the destination: their ACLs and SCRAM
+//! users. Must not compare ACLs: `domain::failover::rights` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
+use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failover::rights::{Comparison, Doubt, Facts, Gap, compare};
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::topics::read_only;
+use truemirror_inventory::{Access, ClusterFacts};
+use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
+
+use super::old_fences::recorded_fences;
+use super::words::{TOPICS_IN_COMMAND, in_words, topic_command};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::Finding;
+use crate::verdict::Severity::{Note, Obstacle, Task};
+
+const ON_PURPOSE: &str = "if this is intentional, add the principal to \
+                          mirror.acls.ignore_principals, or switch with --ignore-rights";
+
+/// Without an authorizer the destination denies no request, whatever the source allows.
+pub(crate) fn needs_authorizer_settings(facts: &MirrorFacts<'_>, moving: &TopicNames) -> bool {
+    let has_acls = |side| {
+        facts
+            .cluster(side)
+            .access
+            .value()
+            .is_some_and(|access| access.acls.is_some())
+    };
+    !moving.is_empty() && Side::BOTH.into_iter().all(has_acls)
+}
+
+pub(crate) fn rights_findings(
+    facts: &MirrorFacts<'_>,
+    topics: &BTreeSet<Arc<str>>,
+) -> Vec<Finding> {
+    if topics.is_empty() || facts.source.listing.is_unknown() {
+        return Vec::new();
+    }
+
+    let access = match (&facts.source.access, &facts.destination.access) {
+        (Seen::Is(source), Seen::Is(destination)) => BySide {
+            source,
+            destination,
+        },
+        (Seen::Unknown(error), _) => return vec![hidden_acls(facts.source, error)],
+        (_, Seen::Unknown(error)) => return vec![hidden_acls(facts.destination, error)],
+        (Seen::Absent, _) | (_, Seen::Absent) => return Vec::new(),
+    };
+
+    let mut findings = match &access.source.acls {
+        Some(source_acls) => compare_rights(facts, topics, source_acls, access),
+        None => Vec::from_iter(unknown_principals(facts, access)),
+    };
+    findings.extend(hidden_users(facts, access));
+    findings
+}
+
+fn hidden_users(facts: &MirrorFacts<'_>, access: BySide<&Access>) -> Option<Finding> {
+    let name = match side_with_hidden_users(access)? {
+        Side::Source => facts.source.name(),
+        Side::Destination => facts.destination.name(),
+    };
+    let text = format!(
+        "application credentials were not checked: truemirror cannot list the users on {name}"
+    );
+    let remedy = "compare the SCRAM users of both clusters manually";
+    Some(Finding::new(Note, Code::NotChecked, text, remedy))
+}
+
+fn unknown_principals(facts: &MirrorFacts<'_>, access: BySide<&Access>) -> Option<Finding> {
+    if !may_refuse_unknown_principals(access) {
+        return None;
+    }
+
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    Some(not_compared(
+        &format!("{source} has no authorizer, so the applications' principals are unknown"),
+        format!("make sure that each application has a user and ACLs on {destination}"),
+    ))
+}
+
+fn compare_rights(
+    facts: &MirrorFacts<'_>,
+    topics: &BTreeSet<Arc<str>>,
+    source_acls: &BTreeSet<AclRule>,
+    access: BySide<&Access>,
+) -> Vec<Finding> {
+    // The fences of the mirrors say nothing about the rights of an application.
+    let fences = BySide {
+        source: recorded_fences(facts.pair_states, Some(facts.states)),
+        destination: recorded_fences(Some(facts.states), facts.pair_states),
+    };
+    let destination_acls = access.destination.acls.as_ref();
+
+    let settings = facts.details.authorizers.clone().map(Seen::into_value);
+
+    let filter = &facts.setup.mirror.acls.filter;
+    let active_topics = facts.active_topics();
+    let copied = facts.copied_acls();
+    let authorizers = after_switch(
+        source_acls,
+        destination_acls,
+        &fences,
+        |rule| filter.matches(rule) && active_topics.may_create(rule, copied.contains(rule)),
+        settings.clone().map(Option::unwrap_or_default),
+    );
+    let comparison = compare_principals(facts, topics, authorizers.as_ref(), access);
+
+    let without_login = comparison.without_login.as_ref();
+    let mut findings = Vec::from_iter(without_login.map(|gap| missing_logins(facts, gap)));
+    if let Some(gap) = &comparison.refused
+        && let Some(mut finding) = missing_acls(facts, gap, &authorizers.destination.settings)
+    {
+        // The record of a write fence can be lost with its cluster.
+        let is_unrecorded = |fence: &AclRule| {
+            destination_acls.is_some_and(|acls| acls.contains(fence))
+                && !fences.destination.contains(fence)
+        };
+        if let Some(remedy) = fence_remedy(facts, &finding.topics, is_unrecorded) {
+            finding.remedy = remedy;
+        }
+        findings.push(finding);
+    }
+
+    for (doubt, gap) in &comparison.doubts {
+        findings.push(doubt_finding(facts, *doubt, gap, settings.as_ref()));
+    }
+    findings.extend(unknown_clients(facts, comparison.topics_without_client));
+    findings
+}
+
+fn compare_principals(
+    facts: &MirrorFacts<'_>,
+    topics: &BTreeSet<Arc<str>>,
+    authorizers: BySide<&Authorizer>,
+    access: BySide<&Access>,
+) -> Comparison {
+    let users = access.source.users.iter().flat_map(BTreeMap::keys);
+    let without_login = users
+        .filter(|user| lacks_login(access, user))
+        .map(|user| format!("User:{user}").into())
+        .collect();
+    let own_principals = BySide {
+        source: facts.source.tools.own_principal(),
+        destination: facts.destination.tools.own_principal(),
+    };
+    let ignored = &facts.setup.mirror.acls.ignore_principals;
+
+    compare(&Facts {
+        authorizers,
+        topics,
+        state_topic: &facts.setup.state_topic,
+        own_principals: own_principals.as_ref().map(Option::as_deref),
+        is_ignored: &|principal| ignored.matches(principal),
+        without_login: &without_login,
+    })
+}
+
+/// `settings` lacks those of a cluster that has not shown its configs.
+fn doubt_finding(
+    facts: &MirrorFacts<'_>,
+    doubt: Doubt,
+    gap: &Gap,
+    settings: BySide<&Option<Settings>>,
+) -> Finding {
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    let first_right = gap.rights.first();
+    let right = first_right.map(right_in_words).unwrap_or_default();
+
+    let reason = match doubt {
+        Doubt::OpenSource => format!(
+            "with allow.everyone.if.no.acl.found, {source} may allow requests that \
+             {destination} denies, such as {right}"
+        ),
+        Doubt::OpenDestination => format!(
+            "no ACL there allows {right}, and truemirror cannot read \
+             allow.everyone.if.no.acl.found on {destination}"
+        ),
+        Doubt::Hosts => format!(
+            "its ACLs allow {right} only from some hosts, or from a subnet, which requires \
+             Kafka 4.4"
+        ),
+        Doubt::Narrowed => format!(
+            "its ACLs cover only part of a wildcard or prefixed ACL on {source}, and do not \
+             allow {right}"
+        ),
+        Doubt::OtherOperation => {
+            format!("its ACLs may be missing operations other than Read and Write, such as {right}")
+        }
+        Doubt::Login => format!(
+            "it does not have their SCRAM credentials, and the ACLs on {source} do not show \
+             whether they are applications"
+        ),
+        Doubt::OwnPrincipal => format!(
+            "its ACLs do not allow {right}, but a principal that reads the state topic may be \
+             truemirror itself"
+        ),
+    };
+    let text = format!(
+        "the permissions of {} on {destination} could not be verified: {reason}",
+        principals_in_words(gap)
+    );
+
+    let mut remedy = format!(
+        "test the applications on {destination}, or add principals that are not needed there \
+         to mirror.acls.ignore_principals"
+    );
+    let unread = match doubt {
+        Doubt::OpenSource if settings.source.is_none() => Some(facts.source),
+        Doubt::OpenDestination if settings.destination.is_none() => Some(facts.destination),
+        _ => None,
+    };
+    if let Some(cluster) = unread {
+        let tools = &cluster.tools;
+        let grant = tools.grant(&["DescribeConfigs"], &["--cluster"]);
+        remedy += &format!(", or allow truemirror to read this broker setting: {grant}");
+    }
+    Finding::new(Note, Code::NotChecked, text, remedy).about(&gap.topics)
+}
+
+fn unknown_clients(facts: &MirrorFacts<'_>, topics: BTreeSet<Arc<str>>) -> Option<Finding> {
+    if topics.is_empty() {
+        return None;
+    }
+
+    let topics = Vec::from_iter(topics);
+    let reason = format!(
+        "{} has no application ACLs for {}, so the clients may be superusers",
+        facts.source.name(),
+        in_words(&topics)
+    );
+    let remedy = format!(
+        "make sure that each client has a user and permissions on {}",
+        facts.destination.name()
+    );
+    Some(not_compared(&reason, remedy).about(topics))
+}
+
+/// The remedy if one of these topics has a fence at the destination that no mirror knows.
+fn fence_remedy(
+    facts: &MirrorFacts<'_>,
+    topics: &[String],
+    is_unrecorded: impl Fn(&AclRule) -> bool,
+) -> Option<String> {
+    let is_fenced = |topic: &&String| is_unrecorded(&read_only::rule(&topic.as_str().into()));
+    let fenced: Vec<_> = topics
+        .iter()
+        .filter(is_fenced)
+        .take(TOPICS_IN_COMMAND)
+        .collect();
+    if fenced.is_empty() {
+        return None;
+    }
+
+    let command = facts.destination.tools.allow_writes_to_each(&fenced);
+    Some(format!(
+        "an ACL that no mirror manages denies Write to all users; remove it: {command}\n\
+         {ON_PURPOSE}"
+    ))
+}
+
+fn missing_acls(
+    facts: &MirrorFacts<'_>,
+    refused: &Gap,
+    at_destination: &Settings,
+) -> Option<Finding> {
+    let grant = grant_command(facts, refused.rights.first()?);
+
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    if is_revoked_after_move(facts, refused) {
+        let text = format!(
+            "{} lost permissions on {destination} after the switch, so failback is blocked",
+            principals_in_words(refused)
+        );
+        let finish = topic_command(
+            facts,
+            "finish",
+            &Vec::from_iter(refused.topics.iter().cloned()),
+        );
+        let remedy = format!(
+            "if the applications are staying on {source}, stop mirroring their topics \
+             permanently: {finish}\n\
+             otherwise restore the permissions, starting with: {grant}"
+        );
+        return Some(Finding::new(Task, Code::AccessRevoked, text, remedy).about(&refused.topics));
+    }
+
+    let mut text = format!(
+        "{} would be denied access on {destination}, which is missing {} of the permissions \
+         granted on {source}",
+        principals_in_words(refused),
+        refused.rights.len()
+    );
+    if at_destination.super_users.is_none() {
+        text += " (superusers need no ACLs and were not checked)";
+    }
+
+    let remedy = format!(
+        "remove any deny ACL, and sync the ACLs with include = [\"*\"] in [mirror.acls]\n\
+         or grant the permissions manually, starting with: {grant}\n\
+         {ON_PURPOSE}"
+    );
+    Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
+}
+
+/// True if this mirror is the failback of an unfinished migration, and would have copied the
+/// missing ACLs unless an administrator had removed them.
+fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &Gap) -> bool {
+    let Some((pairing, states)) = facts.pairing.zip(facts.pair_states) else {
+        return false;
+    };
+    let is_failback = !facts.active_at_destination.is_empty()
+        && facts
+            .plan
+            .is_some_and(|plan| plan.new_topics == Direction::Destination);
+    let is_switched = |topic| states.is_switched(&pairing.names.pair, topic);
+    let filter = &facts.setup.mirror.acls.filter;
+
+    is_failback
+        && !refused.topics.is_empty()
+        && refused.topics.iter().all(is_switched)
+        && refused.rights.iter().all(|right| filter.matches(right))
+}
+
+/// The command that creates this ACL at the destination.
+fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule) -> String {
+    let flag = match acl.resource_type {
+        ResourceType::Group => "--group",
+        ResourceType::TransactionalId => "--transactional-id",
+        _ => "--topic",
+    };
+    let mut resource = vec![flag, &acl.resource_name];
+    if acl.pattern_type == PatternType::Prefixed {
+        resource.extend(PREFIXED);
+    }
+    if &*acl.host != "*" {
+        resource.extend(["--allow-host", &acl.host]);
+    }
+    let operation = if acl.operation == Operation::Read {
+        "Read"
+    } else {
+        "Write"
+    };
+
+    facts
+        .destination
+        .tools
+        .clone()
+        .with_names(Some(acl.principal.to_string()), None)
+        .grant(&[operation], &resource)
+}
+
+fn missing_logins(facts: &MirrorFacts<'_>, gap: &Gap) -> Finding {
+    let users: Vec<_> = gap
+        .principals
+        .iter()
+        .map(|principal| in_prose(principal.strip_prefix("User:").unwrap_or(principal)))
+        .collect();
+
+    let destination = facts.destination.name();
+    let text = format!(
+        "{destination} is missing the SCRAM credentials of {}",
+        abridged(&users, 5)
+    );
+    let remedy = format!("create the users with the commands from: truemirror plan\n{ON_PURPOSE}");
+    Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&gap.topics)
+}
+
+/// The authorizers that applications meet before and after a switch. Leaves out the `fences` of
+/// each cluster. `is_copied` selects the ACLs that the mirror copies.
+fn after_switch(
+    source_acls: &BTreeSet<AclRule>,
+    destination_acls: Option<&BTreeSet<AclRule>>,
+    fences: &BySide<BTreeSet<AclRule>>,
+    is_copied: impl Fn(&AclRule) -> bool,
+    settings: BySide<Settings>,
+) -> BySide<Authorizer> {
+    let source_rules = || source_acls.difference(&fences.source);
+    let source = Authorizer {
+        acls: Acls::new(source_rules()),
+        settings: settings.source,
+    };
+
+    let destination = match destination_acls {
+        None => Authorizer::absent(),
+        Some(acls) => {
+            // A switch first copies the selected ACLs, so they count at the destination.
+            let mut rules: BTreeSet<_> = acls.difference(&fences.destination).collect();
+            rules.extend(source_rules().filter(|rule| is_copied(rule)));
+            Authorizer {
+                acls: Acls::new(rules),
+                settings: settings.destination,
+            }
+        }
+    };
+
+    BySide {
+        source,
+        destination,
+    }
+}
+
+fn principals_in_words(gap: &Gap) -> String {
+    let names: Vec<_> = gap.principals.iter().map(|name| in_prose(name)).collect();
+    abridged(&names, 5)
+}
+
+fn right_in_words(right: &AclRule) -> String {
+    let ending = match right.pattern_type {
+        PatternType::Literal => "",
+        PatternType::Prefixed => "*",
+    };
+    format!(
+        "{} on {} {} for {}",
+        right.operation,
+        right.resource_type,
+        in_prose(&format!("{}{ending}", right.resource_name)),
+        in_prose(&right.principal)
+    )
+}
+
+fn not_compared(reason: &str, remedy: String) -> Finding {
+    let text = format!("application permissions were not compared: {reason}");
+    Finding::new(Note, Code::NotChecked, text, remedy)
+}
+
+fn hidden_acls(cluster: &ClusterFacts, error: &Unread) -> Finding {
+    let tools = &cluster.tools;
+    let grant = tools.grant(&["Describe"], &["--cluster"]);
+    let finding = not_compared(
+        &format!("cannot list the ACLs on {}: {error}", cluster.name()),
+        format!("compare them manually, or {grant}"),
+    );
+    Finding {
+        grantee: tools.grantee(),
+        ..finding
+    }
+}
+
+/// The cluster whose hidden SCRAM users prevent their comparison.
+fn side_with_hidden_users(access: BySide<&Access>) -> Option<Side> {
+    match (&access.source.users, &access.destination.users) {
+        (None, _) => Some(Side::Source),
+        (Some(users), None) if !users.is_empty() => Some(Side::Destination),
+        (Some(_), _) => None,
+    }
+}
+
+/// True if the destination may refuse a client of a source that has no authorizer.
+fn may_refuse_unknown_principals(access: BySide<&Access>) -> bool {
+    let mut users = access.source.users.iter().flat_map(BTreeMap::keys);
+    access.destination.acls.is_some() || users.any(|user| lacks_login(access, user))
+}
+
+/// True if the user has SCRAM credentials at the source, and none of these mechanisms at the
+/// destination. False if a cluster hides its users.
+fn lacks_login(access: BySide<&Access>, user: &str) -> bool {
+    let (Some(source_users), Some(destination_users)) =
+        (&access.source.users, &access.destination.users)
+    else {
+        return false;
+    };
+    let Some(at_source) = source_users.get(user) else {
+        return false;
+    };
+
+    let mut at_destination = destination_users.get(user).into_iter().flatten();
+    !at_destination.any(|mechanism| at_source.contains(mechanism))
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::access::acls::Permission;
+
+    use super::*;
+
+    const SHA_256: &str = "SCRAM-SHA-256";
+    const SHA_512: &str = "SCRAM-SHA-512";
+
+    /// A cluster without an authorizer, at which `billing` has these mechanisms.
+    fn with_user(mechanisms: &[&'static str]) -> Access {
+        let user = (!mechanisms.is_empty()).then(|| ("billing".into(), mechanisms.to_vec()));
+        Access {
+            acls: None,
+            users: Some(user.into_iter().collect()),
+        }
+    }
+
+    fn hiding_users() -> Access {
+        Access {
+            acls: None,
+            users: None,
+        }
+    }
+
+    #[test]
+    fn a_user_needs_one_of_its_mechanisms_at_the_destination() {
+        let cases = [
+            (with_user(&[SHA_256]), with_user(&[]), true),
+            (with_user(&[SHA_256]), with_user(&[SHA_512]), true),
+            (with_user(&[SHA_256, SHA_512]), with_user(&[SHA_512]), false),
+            (with_user(&[]), with_user(&[]), false),
+            (hiding_users(), with_user(&[]), false),
+            (with_user(&[SHA_256]), hiding_users(), false),
+        ];
+        for (row, (source, destination, expected)) in cases.iter().enumerate() {
+            let access = BySide {
+                source,
+                destination,
+            };
+            assert_eq!(lacks_login(access, "billing"), *expected, "row {row}");
+            assert_eq!(
+                may_refuse_unknown_principals(access),
+                *expected,
+                "row {row}"
+            );
+        }
+    }
+
+    #[test]
+    fn hidden_users_are_named_unless_the_source_has_none() {
+        let cases = [
+            (hiding_users(), with_user(&[]), Some(Side::Source)),
+            (
+                with_user(&[SHA_256]),
+                hiding_users(),
+                Some(Side::Destination),
+            ),
+            (with_user(&[]), hiding_users(), None),
+            (with_user(&[SHA_256]), with_user(&[]), None),
+        ];
+        for (source, destination, expected) in &cases {
+            let access = BySide {
+                source,
+                destination,
+            };
+            assert_eq!(side_with_hidden_users(access), *expected);
+        }
+    }
+
+    #[test]
+    fn a_destination_with_an_authorizer_may_refuse_the_clients_of_a_source_without_one() {
+        let destination = &Access {
+            acls: Some(BTreeSet::new()),
+            users: None,
+        };
+        let source = &hiding_users();
+        assert!(may_refuse_unknown_principals(BySide {
+            source,
+            destination
+        }));
+    }
+
+    fn fence() -> AclRule {
+        read_only::rule(&"orders".into())
+    }
+
+    fn may_write(user: &str) -> AclRule {
+        AclRule {
+            principal: format!("User:{user}").into(),
+            permission: Permission::Allow,
+            ..fence()
+        }
+    }
+
+    /// The ACLs around the topic `orders`, to which `billing` may write at the source.
+    #[derive(Debug, Default)]
+    struct Rules {
+        more_at_source: Vec<AclRule>,
+        destination: Option<Vec<AclRule>>,
+        recorded_fences: BySide<BTreeSet<AclRule>>,
+        are_copied: bool,
+    }
+
+    impl Rules {
+        fn at_destination(rules: &[AclRule]) -> Self {
+            Self {
+                destination: Some(rules.to_vec()),
+                ..Self::default()
+            }
+        }
+
+        fn outcome_for_billing(self) -> &'static str {
+            let mut source = BTreeSet::from_iter(self.more_at_source);
+            source.insert(may_write("billing"));
+            let destination = self.destination.map(BTreeSet::from_iter);
+            let topics = BTreeSet::from(["orders".into()]);
+
+            let authorizers = after_switch(
+                &source,
+                destination.as_ref(),
+                &self.recorded_fences,
+                |_| self.are_copied,
+                BySide {
+                    source: Settings::of_broker(&BTreeMap::new()),
+                    destination: Settings::default(),
+                },
+            );
+            let comparison = compare(&Facts {
+                authorizers: authorizers.as_ref(),
+                topics: &topics,
+                state_topic: "state",
+                own_principals: BySide::default(),
+                is_ignored: &|_| false,
+                without_login: &BTreeSet::new(),
+            });
+
+            if comparison.refused.is_some() {
+                "refused"
+            } else if comparison.doubts.contains_key(&Doubt::OpenDestination) {
+                "depends on the brokers' default"
+            } else if comparison == Comparison::default() {
+                "works"
+            } else {
+                assert_eq!(comparison.topics_without_client, topics);
+                "no client"
+            }
+        }
+    }
+
+    #[test]
+    fn acls_are_compared_as_they_would_be_after_a_switch() {
+        let billing = || may_write("billing");
+        let fenced_destination = || Rules::at_destination(&[billing(), fence()]);
+        let fenced_source = || Rules {
+            more_at_source: vec![fence()],
+            ..Rules::at_destination(&[])
+        };
+        let at_source = BySide {
+            source: BTreeSet::from([fence()]),
+            destination: BTreeSet::new(),
+        };
+        let at_destination = at_source.clone().reversed();
+
+        let cases = [
+            (Rules::default(), "works"),
+            (Rules::at_destination(&[billing()]), "works"),
+            (
+                Rules::at_destination(&[]),
+                "depends on the brokers' default",
+            ),
+            (Rules::at_destination(&[may_write("shop")]), "refused"),
+            (
+                Rules {
+                    are_copied: true,
+                    ..Rules::at_destination(&[])
+                },
+                "works",
+            ),
+            (fenced_destination(), "refused"),
+            (
+                Rules {
+                    recorded_fences: at_destination,
+                    ..fenced_destination()
+                },
+                "works",
+            ),
+            (fenced_source(), "no client"),
+            (
+                Rules {
+                    recorded_fences: at_source,
+                    are_copied: true,
+                    ..fenced_source()
+                },
+                "works",
+            ),
+        ];
+        for (row, (acls, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(acls.outcome_for_billing(), expected, "row {row}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The tasks for the records that a stop leaves at the source. Must not count them: the result of
+//! the stop has them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::stop::StopResult;
+
+use super::last_command::kind_of_move;
+use super::words::{dismissal, in_words};
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::{Finding, Severity};
+
+pub(crate) fn running_stop(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let topics: Vec<_> = facts
+        .states
+        .running_stops(facts.mirror)
+        .into_keys()
+        .collect();
+    let text = format!(
+        "the {} of {} is still in progress, so it is not yet known which records will be left \
+         on {}",
+        kind_of_move(facts, topics.first()?).name(),
+        in_words(&topics),
+        facts.source.name()
+    );
+    let remedy = await_move(facts);
+    Some(Finding::new(Severity::Task, Code::StopRuns, text, remedy).about(topics))
+}
+
+/// The remedy while a switch or a failover runs.
+pub(crate) fn await_move(facts: &MirrorFacts<'_>) -> String {
+    let destination = facts.destination.name();
+    format!("wait for it to complete before you start clients on {destination}")
+}
+
+/// `covered` has the topics whose missing records another task names.
+pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<Finding> {
+    let mut results = unsettled_results(facts);
+    for topic in covered {
+        results.remove(topic.as_str());
+    }
+    if results.is_empty() {
+        return None;
+    }
+
+    let loss: Loss = results.values().map(StopResult::loss).sum();
+    let counts = results.values().map(StopResult::open_transactions);
+    // The source was silent at the stop, but may answer by now.
+    let records = if loss.why_unknown() == Some(Unknown::SourceSilent) {
+        loss.amount()
+    } else {
+        loss.in_words(facts.names())
+    };
+    let left = match (loss == Loss::NONE, counts.fold(0, i32::saturating_add)) {
+        (_, 0) => records,
+        (true, _) => "the records of open transactions".to_owned(),
+        (false, _) => format!("{records} and the records of open transactions"),
+    };
+
+    let topics: Vec<_> = results.into_keys().collect();
+    let source = facts.source.name();
+    let is_certain = loss.records().least > 0;
+    let lacks = if is_certain {
+        "is missing"
+    } else {
+        "may be missing"
+    };
+    let text = format!(
+        "{} {lacks} records from {} that exist only on {source}\nthe {} left behind {left}",
+        facts.destination.name(),
+        in_words(&topics),
+        kind_of_move(facts, topics.first()?).name()
+    );
+
+    // The repair of a pair ends this task, unless records are known to be missing.
+    let remedy = if topics.iter().all(|topic| facts.conflicts.contains(topic)) {
+        "resolve the conflict first; do not choose a cluster based on this message".to_owned()
+    } else if facts.pairing.is_some() && !is_certain {
+        format!(
+            "keep the data on {source}. This message clears once truemirror has compared both \
+             clusters and saved or mirrored these records\n\
+             to accept the loss instead, notify the topic owners, {}",
+            dismissal(facts, &topics)
+        )
+    } else {
+        format!(
+            "keep the records on {source} until you have notified the topic owners\n{}",
+            dismissal(facts, &topics)
+        )
+    };
+    Some(Finding::new(Severity::Task, Code::Shortfall, text, remedy).about(topics))
+}
+
+pub(crate) fn unsettled_results(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, StopResult> {
+    let notes = facts.states.stop_notes(facts.mirror).into_iter();
+    let mut results: BTreeMap<_, _> = notes
+        .filter_map(|(topic, note)| Some((topic, note.result?)))
+        .filter(|(_, result)| result.falls_short())
+        .collect();
+
+    if let Some((pairing, pair_states)) = facts.pairing.zip(facts.pair_states)
+        && !results.is_empty()
+    {
+        let pair_records = pairing.their_topics();
+        let repaired = pair_states.noted_topics(NoteKind::Repaired, &pairing.names.pair);
+        results.retain(|topic, result| {
+            let record = facts.states.topic(facts.mirror, topic).unwrap_or_default();
+            pair_records.get(topic).is_none_or(|pair_record| {
+                !result.is_settled_by(&record, pair_record, repaired.contains(topic))
+            })
+        });
+    }
+    results
+}

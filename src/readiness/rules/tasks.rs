@@ -1,0 +1,194 @@
+//! The findings that last until an operator has dealt with them: lost and late records, and fences
+//! that are gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_coordinator::PairRecords;
+use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::write_fence::KEEP_FENCE;
+
+use super::commits_ahead::commits_ahead;
+use super::early_rescues::early_rescue_findings;
+use super::late_records::{late_records_finding, rescued_late_records};
+use super::rescue_topics::rescue_tasks;
+use super::shortfall::{running_stop, shortfall};
+use super::unchecked::Unchecked;
+use super::unconfirmed::unconfirmed_offsets;
+use super::words::{dismissal, in_words};
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+use crate::verdict::Severity::Task;
+
+/// The most ranges of offsets that a sentence names.
+const RANGES_IN_SENTENCE: usize = 10;
+
+type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
+
+pub(crate) fn task_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked) -> Vec<Finding> {
+    let records = facts.states.topics(facts.mirror);
+    let acknowledged = facts
+        .states
+        .noted_topics(NoteKind::Acknowledged, facts.mirror);
+
+    let incomplete = incomplete_copies(facts, &records, &acknowledged);
+    let incomplete_topics = incomplete.as_ref().map(|finding| finding.topics.as_slice());
+
+    let mut findings = Vec::new();
+    findings.extend(running_stop(facts));
+    findings.extend(shortfall(facts, incomplete_topics.unwrap_or_default()));
+    findings.extend(incomplete);
+    findings.extend(unconfirmed_offsets(facts));
+    findings.extend(commits_ahead(facts));
+    findings.extend(late_records_finding(facts, &records));
+    findings.extend(missing_records(facts));
+    findings.extend(expired_records(facts));
+    findings.extend(removed_fences(facts));
+    findings.extend(early_rescue_findings(facts));
+    findings.extend(rescue_tasks(
+        facts,
+        &facts.details.rescue_topics.destination,
+        unchecked,
+    ));
+    findings.extend(rescued_late_records(facts, unchecked));
+    findings
+}
+
+/// One task for all these topics, with the text of the first. `recover` acknowledges it.
+fn task(
+    facts: &MirrorFacts<'_>,
+    code: Code,
+    texts: BTreeMap<Arc<str>, String>,
+    remedy: &str,
+) -> Option<Finding> {
+    let first_text = texts.values().next()?;
+    let topics: Vec<_> = texts.keys().cloned().collect();
+
+    let text = format!("{}: {first_text}", in_words(&topics));
+    let remedy = format!("{remedy}\n{}", dismissal(facts, &topics));
+    Some(Finding::new(Task, code, text, remedy).about(topics))
+}
+
+fn incomplete_copies(
+    facts: &MirrorFacts<'_>,
+    records: &TopicRecords,
+    acknowledged: &BTreeSet<Arc<str>>,
+) -> Option<Finding> {
+    let pair_records = facts
+        .pairing
+        .map(PairRecords::their_topics)
+        .unwrap_or_default();
+
+    let mut texts = BTreeMap::new();
+    for (name, record) in records {
+        if record.is_unfinished() || acknowledged.contains(name) {
+            continue;
+        }
+        let missing = facts.states.never_copied(facts.mirror, name);
+        texts.extend(
+            incomplete_copy_text(name, missing, pair_records.get(name))
+                .map(|text| (Arc::clone(name), text)),
+        );
+    }
+
+    let source = facts.source.name();
+    let remedy = format!(
+        "keep the original topic on {source}, and decide which cluster its clients should use"
+    );
+    task(facts, Code::IncompleteCopy, texts, &remedy)
+}
+
+fn missing_records(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let partitions = facts.states.partitions_of(facts.mirror).into_iter();
+    let texts = partitions.filter_map(|(key, value)| {
+        Some((
+            key.partition.topic,
+            value.doubts.facts(facts.source.name())?,
+        ))
+    });
+    let remedy = "notify the topic owners";
+    task(facts, Code::RecordsMissing, texts.collect(), remedy)
+}
+
+fn expired_records(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let notes = facts
+        .states
+        .note_values(NoteKind::Expired, facts.mirror, Note::expired);
+    let texts = notes.into_iter().map(|(name, lost)| {
+        let ranges = lost.iter().map(|(index, offsets)| {
+            format!(
+                "{} to {} of {name}-{index}",
+                offsets.start,
+                offsets.end.saturating_sub(1)
+            )
+        });
+        let text = format!(
+            "{} deleted offsets {} before they were mirrored or rescued, so these records are \
+             lost",
+            facts.destination.name(),
+            abridged(&Vec::from_iter(ranges), RANGES_IN_SENTENCE)
+        );
+        (name, text)
+    });
+    task(
+        facts,
+        Code::RecordsExpired,
+        texts.collect(),
+        "notify the topic owners",
+    )
+}
+
+fn removed_fences(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let topics = facts
+        .states
+        .noted_topics(NoteKind::FenceRemoved, facts.mirror);
+    let text = "the write fence on the standby was removed outside truemirror";
+    let texts = topics.into_iter().map(|name| (name, text.to_owned()));
+    task(facts, Code::FenceRemoved, texts.collect(), KEEP_FENCE)
+}
+
+/// The task for a stopped topic whose first copy lacks `missing` offsets. There is none once the
+/// pair copies the topic back over its original.
+fn incomplete_copy_text(
+    topic: &str,
+    missing: i64,
+    pair_record: Option<&TopicValue>,
+) -> Option<String> {
+    let pair_copies_it = pair_record.is_some_and(|record| !record.was_with_clients());
+    (missing > 0 && !pair_copies_it).then(|| {
+        format!(
+            "the failover happened during the initial sync, so {missing} offsets of {topic} are \
+             missing"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_copy_is_a_task_until_the_pair_holds_the_original() {
+        let not_held = TopicValue::default();
+        let held = TopicValue {
+            restored_configs: vec![("retention.bytes".into(), None)],
+            ..TopicValue::default()
+        };
+        let text =
+            "the failover happened during the initial sync, so 4 offsets of orders are missing";
+
+        let cases = [
+            (0, None, None),
+            (4, None, Some(text)),
+            (4, Some(&not_held), Some(text)),
+            (4, Some(&held), None),
+        ];
+        for (missing, pair_record, expected) in cases {
+            let task = incomplete_copy_text("orders", missing, pair_record);
+            assert_eq!(task.as_deref(), expected, "{missing} {pair_record:?}");
+        }
+    }
+}

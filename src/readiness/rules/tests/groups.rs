@@ -1,0 +1,279 @@
+//! The rules about consumer groups.
+#![cfg(test)]
+
+use truemirror_config::Scope;
+use truemirror_domain::seen::{Seen, Unread};
+use truemirror_domain::side::Side::{Destination, Source};
+use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
+use truemirror_domain::state_topic::group_records::{GroupValue, OwnCommits, commits_key};
+use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::values::{StateKey, StateValue};
+use truemirror_domain::types::TopicPartition;
+use truemirror_inventory::GroupState;
+
+use super::scene::{Case, IDS, Scene, assert_cases, reading, record, status, timed_out};
+use crate::rules::last_look::last_look;
+use crate::rules::late_groups::late_group_findings;
+use crate::rules::unchecked::Unchecked;
+
+fn record_commits(scene: &mut Scene, own: OwnCommits) {
+    let key = StateKey::Group {
+        mirror: "m".into(),
+        key: commits_key(&"orders".into(), &"billing".into()),
+    };
+    scene
+        .records
+        .push(record(key, StateValue::Group(GroupValue::Commits(own))));
+}
+
+#[test]
+fn a_group_is_ready_only_if_it_is_known_to_resume_where_it_was() {
+    let cases: &[Case] = &[
+        ("equal offsets", |_| {}, &[]),
+        (
+            "a short delay",
+            |scene| scene.commit(Source, "orders", 50),
+            &[],
+        ),
+        (
+            "a lasting delay",
+            |scene| {
+                scene.commit(Source, "orders", 50);
+                scene.note_lasting(Kind::OffsetBehind, Some("orders"), Some("billing"));
+            },
+            &["task offsets-differ"],
+        ),
+        (
+            "before the first sync",
+            |scene| scene.billing.destination = Ok(GroupState::default()),
+            &["wait offsets-differ"],
+        ),
+        (
+            "a test commit",
+            |scene| scene.commit(Destination, "orders", 100),
+            &["obstacle offsets-differ"],
+        ),
+        (
+            "a reset that the sync will follow",
+            |scene| {
+                scene.commit(Source, "orders", 10);
+                record_commits(
+                    scene,
+                    OwnCommits {
+                        offsets: [(0, 40)].into(),
+                        ..OwnCommits::default()
+                    },
+                );
+            },
+            &[],
+        ),
+        (
+            "all members have moved",
+            |scene| {
+                scene.commit(Destination, "orders", 100);
+                scene.consume(Destination);
+            },
+            &[],
+        ),
+        (
+            "members on both clusters",
+            |scene| {
+                scene.consume(Source);
+                scene.consume(Destination);
+            },
+            &["task group-on-both-clusters"],
+        ),
+        (
+            "a repair has deleted the offsets",
+            |scene| {
+                record_commits(
+                    scene,
+                    OwnCommits {
+                        limits: [(0, 40)].into(),
+                        ..OwnCommits::default()
+                    },
+                )
+            },
+            &["wait offsets-pending"],
+        ),
+        (
+            "hidden groups",
+            |scene| scene.details.hidden_groups = Seen::Is(vec![Scope::All]),
+            &["obstacle groups-hidden"],
+        ),
+        (
+            "an unanswered probe",
+            |scene| scene.details.hidden_groups = timed_out().into(),
+            &["wait not-checked"],
+        ),
+        (
+            "an unread group",
+            |scene| scene.billing.destination = timed_out(),
+            &["wait not-checked"],
+        ),
+        (
+            "a denied group",
+            |scene| scene.billing.source = Err(Unread::Blocked("denied".to_owned())),
+            &["obstacle not-checked"],
+        ),
+        (
+            "another group is unread",
+            |scene| {
+                scene.details.groups.source.listed = reading("other".into(), timed_out());
+                scene.commit(Destination, "orders", 100);
+            },
+            &["obstacle offsets-differ", "wait not-checked"],
+        ),
+        (
+            "the sync is off",
+            |scene| scene.setup.mirror.groups.sync = false,
+            &["note not-configured"],
+        ),
+        (
+            "a second input",
+            |scene| {
+                scene.add_topic(Source, "refunds", 1);
+                scene.commit(Source, "refunds", 5);
+            },
+            &["task input-not-mirrored"],
+        ),
+        (
+            "an excluded input",
+            |scene| {
+                scene.add_topic(Source, "audit", 1);
+                scene.commit(Source, "audit", 5);
+            },
+            &["note input-not-mirrored"],
+        ),
+        (
+            "a configured late start",
+            |scene| {
+                scene.set_log(Destination, Ok(60..=100));
+                scene.note(Note::LateStart(LateStart {
+                    first_offsets: [(0, 60)].into(),
+                    original: IDS.source.into(),
+                    copy: IDS.destination.into(),
+                }));
+            },
+            &["task late-start"],
+        ),
+        (
+            "offsets ahead of their output",
+            |scene| scene.note(Note::CommitsAhead),
+            &["note commits-ahead"],
+        ),
+    ];
+    assert_cases(Scene::healthy, status, cases);
+}
+
+#[test]
+fn a_switch_stops_no_topic_while_a_group_would_skip_records_or_is_unknown() {
+    let cases: &[Case] = &[
+        ("equal offsets", |_| {}, &[]),
+        (
+            "a test commit",
+            |scene| scene.commit(Destination, "orders", 41),
+            &["obstacle offsets-differ"],
+        ),
+        (
+            "deleted unread records",
+            |scene| scene.set_log(Destination, Ok(41..=100)),
+            &["obstacle standby-starts-late"],
+        ),
+        (
+            "deleted consumed records",
+            |scene| scene.set_log(Destination, Ok(40..=100)),
+            &[],
+        ),
+        (
+            "an unread log",
+            |scene| scene.set_log(Source, timed_out()),
+            &["wait not-checked"],
+        ),
+        (
+            "a missing coordinator",
+            |scene| scene.details.groups.source.coverage = timed_out(),
+            &["wait not-checked"],
+        ),
+        (
+            "an unreachable source",
+            Scene::lose_source,
+            &["wait not-checked"],
+        ),
+    ];
+    assert_cases(Scene::healthy, last_look, cases);
+}
+
+/// `orders` has moved, and `billing` stays on `east` for `invoices`.
+fn between_switches() -> Scene {
+    let mut scene = Scene::switched();
+    scene.active.source.insert("invoices".into());
+    scene.commit(Source, "invoices", 5);
+    scene
+}
+
+#[test]
+fn a_group_that_moves_later_than_its_topic_skips_nothing_unnoticed() {
+    let cases: &[Case] = &[
+        (
+            "progress on the old cluster",
+            |scene| scene.commit(Source, "orders", 70),
+            &[],
+        ),
+        (
+            "a test commit",
+            |scene| scene.commit(Destination, "orders", 70),
+            &["obstacle offsets-differ"],
+        ),
+        (
+            "its consumers of the topic have moved",
+            |scene| {
+                scene.commit(Destination, "orders", 70);
+                scene.consume(Destination);
+            },
+            &[],
+        ),
+        (
+            "retention on the new cluster",
+            |scene| scene.set_log(Destination, Ok(50..=100)),
+            &["obstacle offsets-differ"],
+        ),
+        (
+            "a commit in new records",
+            |scene| {
+                scene.commit(Source, "orders", 100);
+                scene.commit(Destination, "orders", 120);
+            },
+            &["note offsets-differ"],
+        ),
+        (
+            "a new partition",
+            |scene| {
+                scene.add_topic(Destination, "orders", 2);
+                scene.details.copies = reading(TopicPartition::new("orders", 1), Ok(0..=5));
+            },
+            &["task offsets-differ"],
+        ),
+    ];
+    assert_cases(
+        between_switches,
+        |facts, _| late_group_findings(facts, &mut Unchecked::default()),
+        cases,
+    );
+}
+
+#[test]
+fn a_skip_has_one_command_to_rewind_the_group_and_one_to_accept_it() {
+    let mut scene = Scene::healthy();
+    scene.commit(Destination, "orders", 100);
+
+    let remedy = scene.judge(status).remove(0).remedy;
+    let reset =
+        "kafka-consumer-groups.sh --bootstrap-server b:9092 --reset-offsets --group billing";
+    for (cluster, offset) in [("west", 40), ("east", 100)] {
+        let step =
+            format!("on {cluster}:\n{reset} --topic orders:0 --to-offset {offset} --execute\n");
+        assert!(remedy.contains(&step), "{remedy}");
+    }
+}

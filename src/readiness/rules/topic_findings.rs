@@ -1,0 +1,282 @@
+//! The findings about topics that are not ready. Topics with the same cause share a finding.
+
+use std::sync::Arc;
+
+use truemirror_coordinator::TopicSelector;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::standing::TopicObstacle;
+use truemirror_kafka::cluster::tools::quoted;
+
+use super::causes::{Problem, UnreadyCause};
+use super::deletions::{Deletion, judge_deletion};
+use super::failures::{failure_finding, preparation_finding, repair_finding};
+use super::processes::await_mirroring;
+use super::topics::TopicSurvey;
+use super::words::{for_command, in_command, in_words, topic_command};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+use crate::verdict::Finding;
+use crate::verdict::Severity::{Note, Obstacle, Task, Wait};
+
+pub(crate) fn topic_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for affected in survey.problems.values() {
+        findings
+            .push(topic_finding(facts, &affected.first, &affected.topics).about(&affected.topics));
+    }
+
+    findings.extend(survey.hidden.findings.iter().cloned());
+    findings.extend(excluded_finding(facts, &survey.excluded));
+    findings
+}
+
+fn excluded_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Finding> {
+    if topics.is_empty() {
+        return None;
+    }
+
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let text = format!(
+        "{destination} is not a standby for {}, which mirror.topics at {destination} does not \
+         select",
+        in_words(topics)
+    );
+    let remedy = format!(
+        "change include or exclude at {destination}, unless the applications are staying on \
+         {source}"
+    );
+    Some(Finding::new(Note, Code::NotMirrored, text, remedy).about(topics))
+}
+
+/// The note about the topics of the other site's mirror that this site does not select, and
+/// whose direction no record names. Only that site knows if they would move.
+pub(crate) fn selected_only_there(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
+    if facts.is_local {
+        return None;
+    }
+    let filter = facts.pairing?.recorded_filter(facts.mirror)?;
+    let selected = TopicSelector::new(facts.mirror, &filter).with_states(facts.states);
+    let selected = selected.selected(facts.source.listing.value()?);
+
+    let mut topics: Vec<_> = selected.iter().map(|(name, _)| Arc::clone(name)).collect();
+    topics.retain(|name| {
+        !facts.situation.selector.selects_name(name)
+            && !moving.contains(name)
+            && !facts.active_at_destination.contains(name)
+    });
+    if topics.is_empty() {
+        return None;
+    }
+
+    let text = format!(
+        "only truemirror at {} selects {}, so this site cannot check them",
+        facts.destination.name(),
+        in_words(&topics)
+    );
+    let remedy = format!(
+        "run on a host at {}: truemirror status",
+        facts.destination.name()
+    );
+    Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
+}
+
+fn gone_source_finding(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -> Finding {
+    let destination = facts.destination.name();
+    let deletion = judge_deletion(facts, Side::Destination, topics);
+    let remedy = match &deletion {
+        Deletion::Harmless { command } => {
+            format!("the mirrored topic has no records of its own, so you can delete it: {command}")
+        }
+        Deletion::Destroys { records } => format!(
+            "{}. To keep using them there, run: {}\n\
+             if the source topic was deleted intentionally and its records are not needed, \
+             delete the topic on {destination} too",
+            Deletion::words_of_loss(*records, destination),
+            topic_command(facts, "failover", topics)
+        ),
+    };
+
+    let finding = Finding::new(Obstacle, Code::SourceTopicDeleted, text, remedy);
+    deletion.marking(finding)
+}
+
+fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]) -> Finding {
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    let words = in_words(topics);
+    let detail = &problem.detail;
+
+    match &problem.cause {
+        UnreadyCause::Refused(obstacle) => {
+            let severity = match obstacle {
+                TopicObstacle::Loop(_) => Obstacle,
+                // The plan of a pair says that the applications use these topics on the source.
+                TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_)
+                    if facts.pairing.is_some() =>
+                {
+                    Obstacle
+                }
+                // A switch moves the other topics, and leaves these where they are.
+                TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_) => Task,
+            };
+            let text = format!(
+                "mirror {} includes {words} on {source}, but mirroring cannot start",
+                facts.mirror
+            );
+            let remedy = obstacle.in_words(facts.mirror, &in_command(topics));
+            Finding::new(severity, obstacle.code(), text, remedy)
+        }
+        UnreadyCause::Failed(_) => failure_finding(facts, detail, &problem.reason, topics),
+        UnreadyCause::Unprepared(_) => preparation_finding(facts, detail, &problem.reason, topics),
+        UnreadyCause::Repairing => repair_finding(facts, topics),
+        UnreadyCause::NoActiveCluster => {
+            let text = format!(
+                "both clusters have {words}, but neither cluster has been made active, so \
+                 nothing is being mirrored"
+            );
+            let remedy = facts.pairing.map(|pairing| {
+                let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
+                pairing.names.starts(start).join("\n")
+            });
+            Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
+        }
+        UnreadyCause::SourceGone => {
+            let text = format!(
+                "{source} no longer has {words}, but {destination} still has the mirrored \
+                 records"
+            );
+            gone_source_finding(facts, text, topics)
+        }
+        UnreadyCause::SourceRecreated => {
+            let text = format!(
+                "someone deleted and recreated {words} on {source}\n\
+                 {destination} still has the old records, and will not receive new ones until \
+                 you delete the topic there"
+            );
+            gone_source_finding(facts, text, topics)
+        }
+        UnreadyCause::OnlyCopy => {
+            let text =
+                format!("{source} still has {words}, which someone deleted on {destination}");
+            start_or_delete(facts, text, topics)
+        }
+        UnreadyCause::OnlyAtStandby => {
+            let text = format!("only the standby {source} has {words}");
+            start_or_delete(facts, text, topics)
+        }
+        UnreadyCause::Ended => {
+            let text = format!("both clusters have lost or replaced {words}");
+            let remedy = "wait for metadata_refresh_interval to pass; truemirror then drops \
+                          its state for the old topic";
+            Finding::new(Obstacle, Code::TopicEnded, text, remedy)
+        }
+        UnreadyCause::TooManyPartitions => {
+            let text = format!("{destination} has more partitions of {words} than {source}");
+            let deletion = judge_deletion(facts, Side::Destination, topics);
+            let alternative = match &deletion {
+                Deletion::Harmless { command } => {
+                    format!(
+                        "or, if no client uses the topic on {destination}, delete it there: \
+                         {command}"
+                    )
+                }
+                Deletion::Destroys { records } => format!(
+                    "keep the topic: {}. Once the partition counts match, status shows how to \
+                     get these records to {source}",
+                    Deletion::words_of_loss(*records, destination)
+                ),
+            };
+            let remedy = format!(
+                "add the partitions on {source}:\n{}\n{alternative}",
+                commands_that_add_partitions(facts, topics).join("\n")
+            );
+            deletion.marking(Finding::new(
+                Obstacle,
+                Code::TooManyPartitions,
+                text,
+                remedy,
+            ))
+        }
+        UnreadyCause::Paused => {
+            let verb = if topics.len() == 1 { "is" } else { "are" };
+            let text = format!("{words} {verb} paused");
+            let remedy = format!(
+                "resume it first: {}",
+                topic_command(facts, "resume", topics)
+            );
+            Finding::new(Obstacle, Code::TopicPaused, text, remedy)
+        }
+        UnreadyCause::NotCopied => {
+            let text = format!("mirroring of {words} to {destination} is not ready yet: {detail}");
+            Finding::new(Wait, Code::NotCopied, text, await_mirroring(facts))
+        }
+    }
+}
+
+/// The finding for topics that only the source has, and that the pair does not copy.
+fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -> Finding {
+    let start = match facts.pairing {
+        Some(pairing) => pairing.start_step(facts.mirror, for_command(topics)),
+        None => format!("run {}", topic_command(facts, "start", topics)),
+    };
+
+    let source = facts.source.name();
+    let destination = facts.destination.name();
+    let deletion = judge_deletion(facts, Side::Source, topics);
+    let remedy = match &deletion {
+        Deletion::Harmless { command } => {
+            format!("if clients use {source}, {start}\notherwise delete it: {command}")
+        }
+        Deletion::Destroys { records } => format!(
+            "{}. To mirror them to {destination}, {start}\n\
+             then, if the applications belong on {destination}, move the topic there: {}\n\
+             if the topic was deleted intentionally and its records are not needed, delete it \
+             on {source} too",
+            Deletion::words_of_loss(*records, source),
+            topic_command(facts, "switch", topics)
+        ),
+    };
+    // A switch refuses to leave a topic behind that a command has made active on the source.
+    let is_active = topics
+        .iter()
+        .any(|name| facts.active_at_source.contains(name));
+    let severity = if is_active { Obstacle } else { Task };
+    deletion.marking(Finding::new(severity, Code::Undecided, text, remedy))
+}
+
+/// The commands that give topics at the source as many partitions as the destination has.
+fn commands_that_add_partitions(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Vec<String> {
+    let tools = &facts.source.tools;
+    let tool = tools.command("kafka-topics.sh");
+
+    let commands = for_command(topics).iter().filter_map(|name| {
+        let partitions = facts.destination.listed_topic(name)?.partitions.len();
+        let topic = quoted(&tools.topic(name).replace('.', "[.]"));
+        Some(format!(
+            "{tool} --alter --topic {topic} --partitions {partitions}"
+        ))
+    });
+    commands.collect()
+}
+
+/// The topics on one cluster that a remedy may advise to delete.
+pub(crate) fn deletion_candidates(survey: &TopicSurvey, side: Side) -> Vec<Arc<str>> {
+    let causes: &[UnreadyCause] = match side {
+        Side::Source => &[UnreadyCause::OnlyCopy, UnreadyCause::OnlyAtStandby],
+        Side::Destination => &[
+            UnreadyCause::SourceGone,
+            UnreadyCause::SourceRecreated,
+            UnreadyCause::TooManyPartitions,
+        ],
+    };
+
+    let affected = causes.iter().filter_map(|cause| survey.problems.get(cause));
+    affected
+        .flat_map(|affected| for_command(&affected.topics))
+        .cloned()
+        .collect()
+}

@@ -1,0 +1,341 @@
+//! Accounts for each topic of the source that the mirror selects or has: it would move with a
+//! switch, or it has a problem, or both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::reasons::Reason;
+use truemirror_domain::seen::Seen;
+use truemirror_domain::side::BySide;
+use truemirror_domain::standing::{Standing, TopicClaims};
+use truemirror_domain::state_topic::differences::{DifferenceKind, Subject};
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::ending::has_ended;
+use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_kafka::cluster::Metadata;
+use truemirror_wire::reason_text;
+
+use super::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
+use super::hidden_topics::{HiddenTopics, hidden_topics};
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+
+#[derive(Default)]
+pub(crate) struct TopicSurvey {
+    /// The topics that would move with a switch.
+    pub(crate) moving: TopicNames,
+    pub(crate) problems: BTreeMap<UnreadyCause, AffectedTopics>,
+    pub(crate) hidden: HiddenTopics,
+    /// The active topics of the source that this mirror of a pair does not select.
+    pub(crate) excluded: Vec<Arc<str>>,
+}
+
+impl TopicSurvey {
+    pub(crate) fn topics_with(&self, fits: impl Fn(&UnreadyCause) -> bool) -> BTreeSet<&Arc<str>> {
+        let problems = self.problems.iter().filter(|(cause, _)| fits(cause));
+        problems
+            .flat_map(|(_, affected)| &affected.topics)
+            .collect()
+    }
+
+    /// The moving topics without a problem.
+    pub(crate) fn mirrored(&self) -> BTreeSet<&Arc<str>> {
+        &BTreeSet::from_iter(&self.moving) - &self.topics_with(|_| true)
+    }
+
+    /// The remedy for these topics deletes the copy, and its site may have failed over since the
+    /// snapshot. So their state must be read again.
+    pub(crate) fn without_original(&self) -> BTreeSet<&Arc<str>> {
+        self.topics_with(|cause| {
+            matches!(
+                cause,
+                UnreadyCause::SourceGone | UnreadyCause::SourceRecreated
+            )
+        })
+    }
+}
+
+/// The topics that share a cause.
+pub(crate) struct AffectedTopics {
+    /// The problem of the first topic.
+    pub(crate) first: Problem,
+    pub(crate) topics: Vec<Arc<str>>,
+}
+
+#[derive(Default)]
+struct Problems {
+    by_cause: BTreeMap<UnreadyCause, AffectedTopics>,
+}
+
+impl Problems {
+    fn add(&mut self, topic: &Arc<str>, problem: Problem) {
+        let affected = self
+            .by_cause
+            .entry(problem.cause.clone())
+            .or_insert_with(|| AffectedTopics {
+                first: problem,
+                topics: Vec::new(),
+            });
+        affected.topics.push(Arc::clone(topic));
+    }
+}
+
+pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
+    let mut problems = Problems::default();
+    let mut moving = facts.active_at_source.clone();
+    let ended = ended_topics(facts);
+
+    if let (Some(source), Some(_)) = (facts.source.metadata(), facts.destination.metadata()) {
+        match facts.plan {
+            Some(plan) if facts.is_local || facts.states.is_loaded() => {
+                apply_plan(facts, plan, &ended, &mut moving, &mut problems);
+            }
+            None if facts.leads() => moving.extend(new_topics(facts, source)),
+            Some(_) | None => {}
+        }
+        leave_out_refused(facts, &mut moving, &mut problems);
+    }
+
+    let excluded = excluded_topics(facts);
+    moving.retain(|name| excluded.binary_search(name).is_err());
+
+    // A hidden topic looks like a deleted one, and the remedy for that would delete its copy.
+    let hidden = hidden_topics(facts);
+    let explained = ended.union(&hidden.may_exist).cloned().collect();
+    check_copies(facts, &moving, &explained, &mut problems);
+    for name in &ended {
+        problems.add(name, UnreadyCause::Ended.into());
+    }
+
+    // Such a topic has no copy to check, but clients may use it at the source.
+    if let Some(only_at_source) = problems.by_cause.get(&UnreadyCause::OnlyAtStandby) {
+        moving.extend(only_at_source.topics.iter().cloned());
+    }
+    if facts.source.listing.is_unknown() && facts.leads() {
+        moving.extend(topics_without_direction(facts));
+    }
+    moving.retain(|name| !facts.source.lacks_topic(name));
+
+    TopicSurvey {
+        moving,
+        problems: problems.by_cause,
+        hidden,
+        excluded,
+    }
+}
+
+/// The sorted active topics of the source that this mirror of a pair will never begin with.
+fn excluded_topics(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
+    let filter = match facts.pairing {
+        Some(_) if facts.is_local => Some(facts.situation.selector.filter().clone()),
+        pairing => pairing.and_then(|pairing| pairing.recorded_filter(facts.mirror)),
+    };
+    let Some(filter) = filter else {
+        return Vec::new();
+    };
+
+    let copied = facts.states.unstopped_topics(facts.mirror);
+    let uncopied = facts.active_at_source.difference(&copied);
+    uncopied
+        .filter(|name| !filter.matches(name) && !facts.source.lacks_topic(name))
+        .cloned()
+        .collect()
+}
+
+/// The selected topics of a pair that neither mirror copies, as after the loss of a state topic.
+/// An unreachable source may have records of any age in them, so they count for the loss.
+fn topics_without_direction(facts: &MirrorFacts<'_>) -> impl Iterator<Item = Arc<str>> {
+    let planned = facts.plan.into_iter().flat_map(|plan| &plan.topics);
+    planned
+        .filter(|(_, topic)| topic.direction == Direction::Open)
+        .map(|(name, _)| Arc::clone(name))
+        .filter(|name| facts.situation.selector.selects_name(name))
+}
+
+fn apply_plan(
+    facts: &MirrorFacts<'_>,
+    plan: &Plan,
+    ended: &TopicNames,
+    moving: &mut TopicNames,
+    problems: &mut Problems,
+) {
+    for (name, topic) in &plan.topics {
+        let is_selected = facts.situation.selector.selects_name(name);
+        if !is_selected || ended.contains(name) || facts.source.lacks_topic(name) {
+            continue;
+        }
+
+        match PlannedRole::of(topic.act, topic.direction, topic.phase, facts.leads()) {
+            PlannedRole::Moves => {
+                moving.insert(Arc::clone(name));
+            }
+            PlannedRole::Stuck(cause) => {
+                moving.remove(name);
+                problems.add(name, cause.into());
+            }
+            PlannedRole::Unchanged => {}
+        }
+    }
+}
+
+/// The selected topics of the source that the mirror has no record of.
+fn new_topics(facts: &MirrorFacts<'_>, source: &Metadata) -> Vec<Arc<str>> {
+    let selected = facts.situation.selector.selected(source).into_iter();
+    selected
+        .map(|(name, _)| Arc::clone(name))
+        .filter(|name| facts.states.topic(facts.mirror, name).is_none())
+        .collect()
+}
+
+/// Takes the new topics that the mirror may not begin with out of `moving`.
+fn leave_out_refused(facts: &MirrorFacts<'_>, moving: &mut TopicNames, problems: &mut Problems) {
+    let recorded = facts.states.pick_topics(facts.mirror, |_| Some(()));
+    moving.retain(|name| {
+        if !recorded.contains_key(name)
+            && let Standing::Refused(obstacle) = standing(facts, name)
+        {
+            problems.add(name, UnreadyCause::Refused(obstacle).into());
+            return false;
+        }
+        true
+    });
+}
+
+fn standing(facts: &MirrorFacts<'_>, name: &Arc<str>) -> Standing {
+    // In a pair, the plan says which of the two mirrors copies a topic.
+    let source_states = facts
+        .situation
+        .upstream
+        .model()
+        .filter(|_| facts.pairing.is_none());
+    let reverse_mirror = source_states
+        .zip(facts.destination.cluster_id.clone())
+        .and_then(|(states, id)| states.mirrors_from(&id, name).pop());
+
+    let claims = TopicClaims {
+        copy: Seen::found(facts.destination.topic_id(name)),
+        reverse_mirror,
+        on_divergence: Some(facts.setup.mirror.policy.on_divergence),
+        ..facts.states.topic_claims(facts.mirror, name)
+    };
+    claims.standing()
+}
+
+/// Finds the problems of the topics that would move, and of those that the mirror copies.
+/// The `explained` topics have another finding.
+fn check_copies(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+    explained: &TopicNames,
+    problems: &mut Problems,
+) {
+    let partitions = facts.states.partitions_of(facts.mirror);
+    let mut records = facts.states.topics(facts.mirror);
+    records.retain(|name, record| {
+        record.desired != DesiredState::Stopped && !facts.conflicts.contains(name)
+    });
+
+    let names: BTreeSet<_> = moving.iter().chain(records.keys()).collect();
+    let preparation_errors = preparation_errors(facts);
+    for name in names.into_iter().filter(|name| !explained.contains(*name)) {
+        // The pair's record matters only for a topic that the source lacks.
+        let pair_record = facts
+            .source
+            .lacks_topic(name)
+            .then(|| facts.pair_record(name))
+            .flatten();
+        let topic = TopicFacts {
+            preparation_error: preparation_errors.get(name),
+            mirror: facts.mirror,
+            name,
+            record: records.get(name),
+            pair_record: pair_record.as_ref(),
+            partitions: &partitions,
+            listings: BySide {
+                source: facts.source.metadata(),
+                destination: facts.destination.metadata(),
+            },
+        };
+        match topic.problem() {
+            Some(_) if facts.details.outdated_topics.contains(name) => {
+                let detail = format!("the latest state of {name} has not been read yet");
+                problems.add(
+                    name,
+                    Problem {
+                        detail,
+                        ..UnreadyCause::NotCopied.into()
+                    },
+                );
+            }
+            Some(mut problem) => {
+                if problem.cause == UnreadyCause::NotCopied && topic.record.is_none() {
+                    problem.detail.extend(unknown_origin(facts, name));
+                }
+                problems.add(name, problem);
+            }
+            None => {}
+        }
+    }
+}
+
+/// By topic. The mirror's coordinator has these errors first-hand, and notes them for all others.
+fn preparation_errors(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, Reason> {
+    let error_of = |subject: &Subject, detail: &str| {
+        let topic = subject
+            .name
+            .clone()
+            .filter(|_| subject.kind == DifferenceKind::TopicFailed)?;
+        Some((topic, reason_text::decode(detail)))
+    };
+
+    if let Some(jobs) = &facts.measured.jobs {
+        return jobs
+            .differences
+            .iter()
+            .filter_map(|one| error_of(&one.subject, &one.detail))
+            .collect();
+    }
+    let noted = facts.states.differences(facts.mirror);
+    noted
+        .iter()
+        .filter_map(|(subject, noted)| error_of(subject, &noted.detail))
+        .collect()
+}
+
+/// A further line for a topic that the mirror may never copy, because it can be a copy itself.
+fn unknown_origin(facts: &MirrorFacts<'_>, name: &str) -> Option<String> {
+    let selection = facts
+        .situation
+        .selector
+        .selection(name, facts.source.listing.value()?);
+    (selection == TopicSelection::OriginUnknown).then(|| {
+        format!(
+            "\ntruemirror has not read the state topic on {}, so it cannot tell whether this \
+             topic was mirrored from {}",
+            facts.source.name(),
+            facts.destination.name()
+        )
+    })
+}
+
+/// The topics that both clusters have lost or replaced, and whose old records are in the way.
+fn ended_topics(facts: &MirrorFacts<'_>) -> TopicNames {
+    let noted = facts.states.noted_topics(NoteKind::Ended, facts.mirror);
+    let mut records = facts.states.topics(facts.mirror);
+    records.retain(|name, record| {
+        let source_id = facts.source.topic_id(name);
+        let destination_id = facts.destination.topic_id(name);
+        let is_name_in_use = source_id.is_some() || destination_id.is_some();
+        if record.desired == DesiredState::Stopped && !is_name_in_use {
+            return false;
+        }
+
+        let listed_source = facts.source.listing.is_known().then_some(source_id);
+        let has_pair = facts.pairing.is_some();
+        noted.contains(name) || has_ended(record, listed_source, destination_id, has_pair)
+    });
+    records.into_keys().collect()
+}

@@ -1,0 +1,159 @@
+//! Names the groups, logs, configs and rescue topics that the rules need, so that each is read
+//! once, and a quiet mirror costs few requests.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::comparison::Difference;
+use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::topics::size_limit::RETENTION_BYTES;
+use truemirror_inventory::TopicConfig;
+
+use super::comparison::log_differences;
+use super::durability::durability_configs;
+use super::groups::{awaits_first_sync, noted_groups, syncs_groups};
+use super::late_groups::late_groups;
+use super::late_records::reverse_mirrors;
+use super::late_start::late_starts;
+use super::left_groups::switched_topics;
+use super::old_fences::unrecorded_fences;
+use super::rescue_topics::{RescuedTopics, open_rescue_topics};
+use super::size_limits::raised_limits;
+use super::standby_start::{missing_first_offsets, standby_start_findings};
+use super::topic_findings::deletion_candidates;
+use super::topics::TopicSurvey;
+use super::unchecked::Unchecked;
+use super::words::TOPICS_IN_COMMAND;
+use crate::depth::Depth;
+use crate::facts::mirror::MirrorFacts;
+use crate::facts::situation::TopicNames;
+
+pub(crate) enum WantedGroups {
+    /// All groups that this site selects.
+    All,
+    Named(BTreeSet<Arc<str>>),
+}
+
+/// Usually only the groups that the note names. A regular look adds those that the offset sync
+/// has not found equal.
+pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> WantedGroups {
+    if !late_starts(facts, &survey.moving).is_empty() || !switched_topics(facts).is_empty() {
+        return WantedGroups::All;
+    }
+    // A failover from a dead cluster must not wait for any other read.
+    if facts.source.listing.is_unknown() || survey.moving.is_empty() {
+        return WantedGroups::Named(BTreeSet::new());
+    }
+
+    let syncs_groups = syncs_groups(facts, survey);
+    if awaits_first_sync(facts, survey) || (syncs_groups && facts.situation.depth >= Depth::Switch)
+    {
+        return WantedGroups::All;
+    }
+
+    let mut groups = noted_groups(facts);
+    if let Some(jobs) = &facts.measured.jobs
+        && facts.measured.is_regular_look
+        && syncs_groups
+    {
+        match &jobs.unequal_groups {
+            Some(unequal) => groups.extend(unequal.iter().cloned()),
+            None => return WantedGroups::All,
+        }
+    }
+    WantedGroups::Named(groups)
+}
+
+/// True if the logs show that a copy lacks its first records, which any group may need.
+pub(crate) fn needs_all_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> bool {
+    !missing_first_offsets(facts, &log_differences(facts, &survey.moving)).is_empty()
+}
+
+/// The topics whose logs are needed on one cluster, once the groups are read.
+pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: Side) -> TopicNames {
+    let mut topics = compared_logs(facts, &survey.moving);
+    topics.extend(
+        late_groups(facts)
+            .into_iter()
+            .map(|group| Arc::clone(group.topic)),
+    );
+    topics.extend(raised_limits(facts, side).into_keys());
+    topics.extend(wanted_rescue_topics(facts, side).into_keys());
+    topics.extend(unrecorded_fences(facts, &survey.moving));
+    if facts.is_local {
+        topics.extend(facts.conflicts.iter().cloned());
+    }
+    topics
+}
+
+/// Without the loss, only the topics that may differ need their logs.
+fn compared_logs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> TopicNames {
+    if facts.situation.depth >= Depth::Lag {
+        return moving.clone();
+    }
+
+    let mut suspects = facts.states.noted_topics(NoteKind::FirstEnds, facts.mirror);
+    suspects.extend(
+        facts
+            .states
+            .differences(facts.mirror)
+            .into_keys()
+            .filter_map(|subject| subject.topic),
+    );
+    for state in facts.details.groups.source.listed.known().values() {
+        suspects.extend(state.offsets.keys().cloned());
+    }
+
+    let may_differ =
+        |topic: &&Arc<str>| suspects.contains(*topic) || facts.may_have_been_writable(topic);
+    moving.iter().filter(may_differ).cloned().collect()
+}
+
+pub(crate) fn wanted_configs(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+    side: Side,
+) -> Vec<TopicConfig> {
+    let mut configs = durability_configs(facts, &survey.moving);
+    configs.extend(
+        raised_limits(facts, side)
+            .into_keys()
+            .map(|topic| (topic, RETENTION_BYTES)),
+    );
+    configs
+}
+
+/// The topics that a remedy would advise to delete, if they had no records of their own.
+pub(crate) fn wanted_deletions(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+    of_logs: &[Difference],
+    side: Side,
+) -> Vec<Arc<str>> {
+    let mut topics = deletion_candidates(survey, side);
+    if side == Side::Destination {
+        for finding in standby_start_findings(facts, of_logs, &mut Unchecked::default()) {
+            topics.extend(
+                finding
+                    .topics
+                    .into_iter()
+                    .take(TOPICS_IN_COMMAND)
+                    .map(Arc::from),
+            );
+        }
+    }
+    topics
+}
+
+pub(crate) fn wanted_rescue_topics(facts: &MirrorFacts<'_>, side: Side) -> RescuedTopics {
+    match side {
+        Side::Destination => open_rescue_topics(facts),
+        Side::Source => {
+            let mirrors = reverse_mirrors(facts).into_iter();
+            mirrors
+                .flat_map(|(mirror, states)| open_rescue_topics(&facts.reversed(&mirror, states)))
+                .collect()
+        }
+    }
+}

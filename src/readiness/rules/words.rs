@@ -1,0 +1,77 @@
+//! Names topics and groups in the sentences and commands of findings.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::names::abridged;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::tools::in_prose;
+
+use crate::facts::mirror::MirrorFacts;
+
+/// The most topics that a sentence names.
+const TOPICS_IN_SENTENCE: usize = 5;
+
+/// The most topics that a command has. The next verdict has the command for further topics.
+pub(crate) const TOPICS_IN_COMMAND: usize = 20;
+
+pub(crate) fn in_words(topics: &[Arc<str>]) -> String {
+    let noun = if topics.len() == 1 { "topic" } else { "topics" };
+    format!("{noun} {}", abridged(topics, TOPICS_IN_SENTENCE))
+}
+
+/// The first topics, as many as one command names.
+pub(crate) fn for_command(topics: &[Arc<str>]) -> &[Arc<str>] {
+    topics.get(..TOPICS_IN_COMMAND).unwrap_or(topics)
+}
+
+/// The value of `--topics`.
+pub(crate) fn in_command(topics: &[Arc<str>]) -> String {
+    for_command(topics).join(",")
+}
+
+/// The most groups that a sentence names.
+const GROUPS_IN_SENTENCE: usize = 20;
+
+pub(crate) fn group_list<'g>(groups: impl IntoIterator<Item = &'g Arc<str>>) -> String {
+    let distinct = BTreeSet::from_iter(groups);
+    let names: Vec<_> = distinct.into_iter().map(|name| in_prose(name)).collect();
+    abridged(&names, GROUPS_IN_SENTENCE)
+}
+
+/// The sorted topics of these partitions.
+pub(crate) fn topics_of<'p>(
+    partitions: impl IntoIterator<Item = &'p TopicPartition>,
+) -> Vec<Arc<str>> {
+    let topics: BTreeSet<_> = partitions
+        .into_iter()
+        .map(|name| Arc::clone(&name.topic))
+        .collect();
+    Vec::from_iter(topics)
+}
+
+/// The command line that shows the partitions of the mirror. For a pair, `describe` finds the
+/// direction that copies.
+pub(crate) fn describe_command(facts: &MirrorFacts<'_>) -> String {
+    match facts.pairing {
+        Some(_) => "truemirror describe".to_owned(),
+        None => format!("truemirror describe --mirror {}", facts.mirror),
+    }
+}
+
+/// The last line of the remedy for a task that only an operator ends.
+pub(crate) fn dismissal(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
+    format!(
+        "then dismiss this message: {}",
+        topic_command(facts, "recover", topics)
+    )
+}
+
+/// The command line that applies `verb` to these topics of the mirror.
+pub(crate) fn topic_command(facts: &MirrorFacts<'_>, verb: &str, topics: &[Arc<str>]) -> String {
+    let mirror = facts.mirror;
+    format!(
+        "truemirror {verb} --mirror {mirror} --topics {}",
+        in_command(topics)
+    )
+}

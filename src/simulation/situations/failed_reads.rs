@@ -1,0 +1,175 @@
+//! A failed read never looks like good news. Whichever kind of request fails, each blocker and
+//! action remains, or the report says what it could not check.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use truemirror_domain::reasons::Code;
+use truemirror_readiness::{Finding, Report, Severity};
+
+use super::play;
+use super::stage::{Host, Stage, produce};
+use super::table::{INTO_WEST, start_mirror};
+use crate::kafka::Kafka;
+
+/// The requests of an inspection, with their API keys.
+const REQUESTS: [(&str, i16); 8] = [
+    ("Fetch", 1),
+    ("ListOffsets", 2),
+    ("Metadata", 3),
+    ("OffsetFetch", 9),
+    ("DescribeGroups", 15),
+    ("ListGroups", 16),
+    ("DescribeAcls", 29),
+    ("DescribeConfigs", 32),
+];
+
+/// The findings that name a failed read.
+const ADMISSIONS: [Code; 4] = [
+    Code::NotChecked,
+    Code::ClusterSilent,
+    Code::StatesUnread,
+    Code::NoLeader,
+];
+
+/// The simulated time in which the processes reconnect after a fault.
+const RECOVERY: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+enum Fault {
+    Request((&'static str, i16)),
+    /// Partition 0 of this topic has no leader.
+    NoLeader(Arc<str>),
+}
+
+impl Fault {
+    fn all(cluster: &Kafka) -> Vec<Self> {
+        let mut topics = Vec::from_iter(cluster.state().topics.keys().cloned());
+        topics.retain(|topic| !topic.starts_with("__"));
+
+        let requests = REQUESTS.into_iter().map(Self::Request);
+        requests
+            .chain(topics.into_iter().map(Self::NoLeader))
+            .collect()
+    }
+
+    async fn during<T>(&self, cluster: &Kafka, command: impl Future<Output = T>) -> T {
+        cluster.change(|state| match self {
+            Self::Request((_, api_key)) => state.faults.failing_api = Some(*api_key),
+            Self::NoLeader(topic) => state.partition(topic, 0).unwrap().lose_leader(),
+        });
+
+        let output = command.await;
+
+        cluster.change(|state| {
+            state.faults.failing_api = None;
+            state.start_brokers();
+        });
+        sleep(RECOVERY).await;
+        output
+    }
+}
+
+/// Plays a situation, and wherever it stores `status`, runs `status` and `finish` with each fault.
+pub(super) fn assert_nothing_is_hidden(arrange: impl AsyncFnOnce(&mut Stage)) {
+    play(async |stage| {
+        stage.before_record = Some(|stage, host, command| {
+            Box::pin(async move {
+                if command == "status" {
+                    check_each_fault(stage, host).await;
+                }
+            })
+        });
+        arrange(stage).await;
+    });
+}
+
+async fn findings(stage: &Stage, host: Host) -> Vec<Finding> {
+    let printed = stage.run(host, "status --json").await;
+    let report: Report =
+        serde_json::from_str(&printed.stdout).unwrap_or_else(|_| panic!("{printed:?}"));
+    report
+        .mirrors
+        .into_iter()
+        .flat_map(|verdict| verdict.findings)
+        .collect()
+}
+
+/// The codes of all findings other than notes.
+fn open_codes(findings: &[Finding]) -> BTreeSet<&str> {
+    let open = findings
+        .iter()
+        .filter(|finding| finding.severity < Severity::Note);
+    open.map(|finding| finding.code.as_str()).collect()
+}
+
+/// An old cluster that does not respond at all only causes a warning, because it may be shut down.
+async fn is_finish_blocked(stage: &Stage, host: Host) -> bool {
+    let printed = stage.run(host, "finish --dry-run").await;
+    printed.exit_code != 0
+        || printed
+            .stderr
+            .contains("cannot tell whether it has received late writes")
+}
+
+async fn check_each_fault(stage: &Stage, host: Host) {
+    let before = findings(stage, host).await;
+    if open_codes(&before).is_empty() {
+        return;
+    }
+    let was_finish_blocked = is_finish_blocked(stage, host).await;
+
+    for cluster in [&stage.east, &stage.west]
+        .into_iter()
+        .filter(|cluster| cluster.answers())
+    {
+        let name = cluster.state().name;
+        for fault in Fault::all(cluster) {
+            let commands = async {
+                (
+                    findings(stage, host).await,
+                    is_finish_blocked(stage, host).await,
+                )
+            };
+            let (during, is_blocked) = fault.during(cluster, commands).await;
+
+            let is_admitted = during.iter().any(|finding| {
+                !before.contains(finding) && ADMISSIONS.into_iter().any(|code| finding.is(code))
+            });
+            let hidden = &open_codes(&before) - &open_codes(&during);
+            assert!(
+                hidden.is_empty() || is_admitted,
+                "{fault:?} on {name} hides {hidden:?}: {during:#?}"
+            );
+            assert!(
+                is_blocked || !was_finish_blocked,
+                "{fault:?} on {name} unblocks finish"
+            );
+        }
+    }
+}
+
+/// The records arrive during the fault, so only the command's own read can find them.
+#[test]
+fn no_failed_read_lets_finish_overlook_late_writes() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        stage.operate(INTO_WEST, "switch --all --yes").await;
+
+        for fault in Fault::all(&stage.east).into_iter().rev() {
+            assert!(!is_finish_blocked(stage, INTO_WEST).await);
+            let finishing = async {
+                produce(&stage.east, "orders", 1);
+                is_finish_blocked(stage, INTO_WEST).await
+            };
+            assert!(fault.during(&stage.east, finishing).await, "{fault:?}");
+
+            stage.settle().await;
+            stage
+                .operate(INTO_WEST, "recover --topics orders --yes")
+                .await;
+        }
+    });
+}
