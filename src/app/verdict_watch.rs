@@ -43,7 +43,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
             |name: &str| view.states.coordinates(name) && view.states.model().is_loaded();
         clocks.retain(|name, _| is_watched(name));
 
-        let mut verdicts = Vec::new();
+        let mut looks = Vec::new();
         for mirror in view.mirrors().iter() {
             let name = &mirror.configured.name;
             if !is_watched(name) {
@@ -65,8 +65,12 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
                     pause = SPACING;
                 }
             }
-            verdicts.extend(of_mirror);
+            looks.push((mirror.lister.context.stop.clone(), of_mirror));
         }
+
+        // A reload may have removed a mirror during the look. Its metrics must not come back.
+        looks.retain(|(stop, _)| !stop.is_cancelled());
+        let verdicts: Vec<_> = looks.into_iter().flat_map(|(_, found)| found).collect();
 
         count_findings(&verdicts, &metrics);
         show_losses(&verdicts, &metrics);
