@@ -76,14 +76,14 @@ groups:
             A failover now may leave topics or applications behind. Run "truemirror status" to see each blocker and how to fix it.
 
       - alert: TruemirrorTaskOpen
-        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="task"}) > 0
+        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="task"} or truemirror_readiness_findings{severity="wait", code=~"log-differs|not-checked|offsets-pending"}) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "Mirroring from {{ $labels.source }} to {{ $labels.destination }} needs attention: {{ $labels.code }}"
           description: >-
-            A switch is still possible, but an operator needs to act. Run "truemirror status" to see what to do and which command to run.
+            An operator needs to act, but it is not urgent. Run "truemirror status" to see what to do and which command to run.
 
       # The threshold is the time whose records a failover may lose. States above 2 (PAUSED, STOPPED, FAILED ...) are not meant to follow.
       - alert: TruemirrorLag
@@ -136,7 +136,7 @@ groups:
           summary: "The old cluster received {{ $value }} late records in {{ $labels.topic }} (producer {{ $labels.producer }})"
           description: >-
             A producer is still writing to the old cluster, and its records are not being mirrored. Run "truemirror describe --mirror
-            {{ $labels.mirror }}", and move the producer to the active cluster. If the old cluster is still in use intentionally, clear
+            {{ $labels.mirror }}", and move the producer to the active cluster. If the records are not needed, clear
             this alert with "truemirror recover --mirror {{ $labels.mirror }} --topics {{ $labels.topic }}".
 
       # The source must be unreachable from all processes. A mirror that has failed over needs no source.

@@ -76,12 +76,13 @@ spec:
             severity: critical
         - alert: TruemirrorTaskOpen
           annotations:
-            description: A switch is still possible, but an operator needs to act. Run "truemirror
-              status" to see what to do and which command to run.
+            description: An operator needs to act, but it is not urgent. Run "truemirror status"
+              to see what to do and which command to run.
             summary: 'Mirroring from {{ $labels.source }} to {{ $labels.destination }} needs
               attention: {{ $labels.code }}'
           expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{job="truemirror",
-            severity="task"}) > 0
+            severity="task"} or truemirror_readiness_findings{job="truemirror", severity="wait",
+            code=~"log-differs|not-checked|offsets-pending"}) > 0
           for: 5m
           labels:
             severity: warning
@@ -127,9 +128,9 @@ spec:
           annotations:
             description: A producer is still writing to the old cluster, and its records are
               not being mirrored. Run "truemirror describe --mirror {{ $labels.mirror }}",
-              and move the producer to the active cluster. If the old cluster is still in
-              use intentionally, clear this alert with "truemirror recover --mirror {{ $labels.mirror
-              }} --topics {{ $labels.topic }}".
+              and move the producer to the active cluster. If the records are not needed,
+              clear this alert with "truemirror recover --mirror {{ $labels.mirror }} --topics
+              {{ $labels.topic }}".
             summary: The old cluster received {{ $value }} late records in {{ $labels.topic
               }} (producer {{ $labels.producer }})
           expr: max by (mirror, topic, producer) (truemirror_source_records_after_stop{job="truemirror"})
