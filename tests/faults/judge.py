@@ -54,6 +54,9 @@ class Judge:
             repeated=self.repeated_work(),
         )
 
+    def skipped_with_latest(self) -> int:
+        return len(self.keys(self.topics.orders) - self.ledger.audited)
+
     def lost(self) -> set[Record]:
         absent = self.ledger.acknowledged.keys() - self.ledger.deleted - {record for _, record in self.consumed}
         lost_input = {record for record in absent if record.topic in (self.topics.orders, self.topics.payments)}

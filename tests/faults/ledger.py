@@ -46,6 +46,8 @@ class Ledger:
         self.sent: list[Record] = []
         self.acknowledged: dict[Record, Acknowledgement] = {}
         self.aborted: set[Record] = set()
+        # The keys of the orders that the group with auto.offset.reset=latest has read.
+        self.audited: set[str] = set()
         # The records that a scenario has deleted on purpose. A copy may keep them or not.
         self.deleted: set[Record] = set()
 
@@ -68,6 +70,8 @@ class Ledger:
                 self.acknowledged[Record.parse(fields)] = Acknowledgement(int(offset), int(milliseconds) / 1000, self.starts)
             case ["aborted", *fields]:
                 self.aborted.add(Record.parse(fields))
+            case ["audited", order]:
+                self.audited.add(order)
             case _:
                 raise ValueError(f"{self.path} has the unknown entry {entry}")
 

@@ -33,7 +33,7 @@ east.bootstrap.servers = {self.source.remote_servers}
 west.bootstrap.servers = {site.local_servers}
 listeners = http://127.0.0.1:{free_ports(1)[0]}
 topics = {",".join(self.workload.topics)}
-groups = {self.workload.group}
+groups = {self.workload.group_pattern}
 {credentials("mirrormaker")}""")
 
         worker = self.program.start(config.with_suffix(".log"), log_level="INFO")

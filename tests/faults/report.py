@@ -15,7 +15,8 @@ from verdicts import Claim, Verdict
 
 STARTED = time.monotonic()
 CLAIM_COLUMNS = ["Moment", "Tool", "The tool reports", "Records missing on the standby"]
-VERDICT_COLUMNS = ["Scenario", "Tool", "Records", *(name.replace("_", " ").capitalize() for name in Counts._fields), "Verdict"]
+VERDICT_COLUMNS = ["Scenario", "Tool", "Records", *(name.replace("_", " ").capitalize() for name in Counts._fields),
+                   "Skipped with latest", "Verdict"]
 
 
 def progress(text: str) -> None:
@@ -47,10 +48,11 @@ class Chapter:
 
     def add_verdict(self, title: str, tool: str, verdict: Verdict | None) -> None:
         if verdict is None:
-            self.verdicts.append([title, tool, "", *("" for _ in Counts._fields), "no procedure"])
+            self.verdicts.append([title, tool, "", *("" for _ in Counts._fields), "", "no procedure"])
             return
 
-        self.verdicts.append([title, tool, *(f"{count:,}" for count in (verdict.acknowledged, *verdict.counts)), str(verdict)])
+        counts = verdict.acknowledged, *verdict.counts, verdict.skipped_with_latest
+        self.verdicts.append([title, tool, *(f"{count:,}" for count in counts), str(verdict)])
         if verdict.broken_promises():
             self.tools_with_broken_promises.add(tool)
         progress(f"verdict on {tool}: {verdict}")

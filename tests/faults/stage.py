@@ -163,6 +163,8 @@ class Stage:
 
         self.start_applications()
         self.truemirror.wait_until_ready(self.standby)
+        findings = self.truemirror.read_status(self.standby).findings
+        assert "sync-failed" not in findings, f"{self.standby.name} is ready, but has the findings {findings}"
         self.look(f"{self.standby.name} is repaired")
 
     def recover(self, topic: str) -> None:

@@ -49,4 +49,4 @@ class Trial:
     def verdict(self, active: Path, promises: Promises) -> Verdict:
         judge = self.workload.judge(active)
         return Verdict(len(judge.ledger.acknowledged), judge.counts(), promises, loss_was_stated=judge.lost() <= self.stated_as_lost,
-                       has_understated=self.has_understated)
+                       has_understated=self.has_understated, skipped_with_latest=judge.skipped_with_latest())

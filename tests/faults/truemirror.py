@@ -68,7 +68,7 @@ source.name = "east"
 source.bootstrap_servers = "{servers(self.east)}"
 source.security.properties_file = "{self.directory}/truemirror.properties"
 topics.include = "{",".join(self.workload.topics)}"
-groups.include = "{self.workload.group}"
+groups.include = "{self.workload.group_pattern}"
 
 [site.{site.name}]
 group.member_id = "host-{number}"

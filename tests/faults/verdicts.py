@@ -47,7 +47,7 @@ class Claim:
 
 @dataclass(frozen=True)
 class Promises:
-    """The highest value that a tool promises for each field of Counts. It promises nothing about the other fields."""
+    """The highest value that a tool promises for some counts of a verdict. It promises nothing about the others."""
 
     limits: dict[str, int]
     states_its_loss: bool
@@ -61,6 +61,9 @@ def promises_of_truemirror(source: SourceData, has_failed_over: bool, replayed: 
         limits["lost"] = 0
     if not has_failed_over:
         limits["repeated"] = replayed
+    # In the other cases, the source itself makes such a group skip records.
+    if has_failed_over or source is SourceData.INTACT:
+        limits["skipped_with_latest"] = 0
     return Promises(limits, states_its_loss=True)
 
 
@@ -81,9 +84,10 @@ class Verdict:
     # Whether a stated loss has covered each lost record when the applications moved.
     loss_was_stated: bool
     has_understated: bool
+    skipped_with_latest: int
 
     def broken_promises(self) -> list[str]:
-        counts = self.counts._asdict()
+        counts = self.counts._asdict() | {"skipped_with_latest": self.skipped_with_latest}
         broken = [name.replace("_", " ") for name, limit in self.promises.limits.items() if counts[name] > limit]
         if self.promises.states_its_loss and (self.has_understated or not self.loss_was_stated):
             broken.append("understated loss")

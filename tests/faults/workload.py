@@ -21,6 +21,7 @@ class Workload:
         self.prefix = f"{name}-"
         self.topics = Topics(*(self.prefix + topic for topic in Topics._fields))
         self.group = self.prefix + "billing"
+        self.group_pattern = self.prefix + "(billing|audit)"
         self.ledger = Ledger(directory / f"{name}.ledger")
 
     def start(self, cluster: Path, seed: int) -> None:

@@ -7,9 +7,11 @@ import java.util.Random;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.TopicPartition;
 
 /** The workload, from a start on one cluster to the next stop. Each application has a thread, and restarts after an error. */
 class Applications {
@@ -28,43 +30,44 @@ class Applications {
     private final Ledger ledger;
     private final Random seeds;
     private final List<Thread> producers;
-    private final Thread group;
+    private final List<Thread> groups;
 
     private volatile boolean producing = true;
     private volatile boolean consuming = true;
     private volatile boolean inputIsComplete = false;
     private volatile boolean crashed = false;
 
-    Applications(Connection cluster, String prefix, Ledger ledger, long seed) {
+    Applications(Connection cluster, String prefix, Ledger ledger, long seed) throws Exception {
         this.cluster = cluster;
         this.prefix = prefix;
         this.ledger = ledger;
         this.seeds = new Random(seed);
 
+        if (ledger.isNew) {
+            startAuditAtFirstOrder();
+        }
         ledger.started();
         producers = List.of(
             start(this::writeOrders, Map.of()),
             start(this::writeOrders, Map.of("compression.type", "lz4")),
             start(this::writePayments, Map.of("transactional.id", prefix + "payments", "transaction.timeout.ms", "20000")),
             start(this::updateAccounts, Map.of()));
-        group = start(this::writeInvoices, Map.of());
+        groups = List.of(start(this::writeInvoices, Map.of()), start(this::auditOrders, Map.of()));
     }
 
-    /** The group commits its offsets and stops, so a backlog builds up. */
+    /** The groups commit their offsets and stop, so a backlog builds up. */
     void stopGroup() throws InterruptedException {
         consuming = false;
-        group.join();
+        joinAll(groups);
     }
 
-    /** Stops the producers. If the group still runs, it first processes all orders. */
+    /** Stops the producers. If the groups still run, they first process all orders. */
     void stop() throws InterruptedException {
         producing = false;
-        for (var producer : producers) {
-            producer.join();
-        }
+        joinAll(producers);
 
         inputIsComplete = true;
-        group.join();
+        joinAll(groups);
     }
 
     /** Ends all applications without waiting for any response. */
@@ -72,8 +75,14 @@ class Applications {
         crashed = true;
         consuming = false;
         producers.forEach(Thread::interrupt);
-        group.interrupt();
+        groups.forEach(Thread::interrupt);
         stop();
+    }
+
+    private static void joinAll(List<Thread> threads) throws InterruptedException {
+        for (var thread : threads) {
+            thread.join();
+        }
     }
 
     private Thread start(Application application, Map<String, String> producerSettings) {
@@ -164,6 +173,32 @@ class Applications {
                 for (var invoice : invoices) {
                     invoice.get();
                 }
+                consumer.commitSync();
+                Thread.sleep(PAUSE.toMillis());
+            }
+        } finally {
+            Thread.interrupted();
+            consumer.close(crashed ? Duration.ZERO : Duration.ofSeconds(30));
+        }
+    }
+
+    /** Without these offsets, the group would skip the orders that arrive before it has joined. */
+    private void startAuditAtFirstOrder() throws Exception {
+        try (var consumer = cluster.consumer(Map.of("group.id", prefix + "audit"))) {
+            for (int partition = 0; partition < PARTITIONS; partition++) {
+                consumer.commitSync(Map.of(new TopicPartition(prefix + "orders", partition), new OffsetAndMetadata(0)));
+            }
+        }
+    }
+
+    /** Notes each order in the ledger. With Kafka's default of auto.offset.reset, a missing offset makes this group skip orders. */
+    @SuppressWarnings("deprecation") // The successor of close(Duration) needs Kafka 4.1.
+    private void auditOrders(KafkaProducer<String, String> producer, Random random) throws Exception {
+        var consumer = cluster.consumer(Map.of("group.id", prefix + "audit", "auto.offset.reset", "latest"));
+        try {
+            consumer.subscribe(List.of(prefix + "orders"));
+            while (consuming && !(inputIsComplete && isAtEnd(consumer))) {
+                consumer.poll(PAUSE).forEach(order -> ledger.audited(order.key()));
                 consumer.commitSync();
                 Thread.sleep(PAUSE.toMillis());
             }

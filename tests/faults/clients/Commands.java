@@ -54,7 +54,7 @@ public class Commands {
         out.flush();
     }
 
-    private void start(Connection cluster, String prefix, Ledger ledger, long seed) {
+    private void start(Connection cluster, String prefix, Ledger ledger, long seed) throws Exception {
         running.put(prefix, new Applications(cluster, prefix, ledger, seed));
     }
 

@@ -17,7 +17,8 @@ record Connection(String file) {
 
     KafkaConsumer<String, String> consumer(Map<String, String> settings) throws IOException {
         var properties = with(settings);
-        properties.putAll(Map.of("isolation.level", "read_committed", "auto.offset.reset", "earliest", "enable.auto.commit", "false"));
+        properties.putAll(Map.of("isolation.level", "read_committed", "enable.auto.commit", "false"));
+        properties.putIfAbsent("auto.offset.reset", "earliest");
         return new KafkaConsumer<>(properties, new StringDeserializer(), new StringDeserializer());
     }
 
