@@ -170,6 +170,19 @@ pub(super) async fn give_partitions_back(
     }
 }
 
+/// Leaves out the partitions in which mirroring can continue. While a repair waits, the source may
+/// compact records that were just mirrored there, which then look like the destination's own. Such
+/// a partition keeps all of its records, as it would if the gate stopped the whole repair.
+async fn partitions_to_repair(subject: &Subject<'_>, partitions: Vec<i32>) -> Vec<i32> {
+    let mut to_repair = Vec::new();
+    for index in partitions {
+        if subject.compare(vec![index]).await != removal::TopicComparison::Same {
+            to_repair.push(index);
+        }
+    }
+    to_repair
+}
+
 /// Removes the end that only the destination has from each partition. No process may write to them.
 pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result<(), RepairError> {
     let takeover = takeover(context)?;
@@ -206,7 +219,15 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         check_cuts(context, subject, &surpluses).await?;
 
         let own = rescue_starts_of(&surpluses);
-        let clearance = match admit(context, subject, &own).await? {
+        let admitted = admit(context, subject, &own).await;
+        if matches!(admitted, Err(RepairError::Fatal(_))) {
+            partitions = Box::pin(partitions_to_repair(subject, partitions)).await;
+            if partitions.len() < surpluses.len() {
+                continue;
+            }
+        }
+
+        let clearance = match admitted? {
             Admitted::Now(clearance) => clearance,
             Admitted::AfterRescue(due) if saved == surpluses => due.rescued(),
             Admitted::AfterRescue(due) => {
