@@ -90,7 +90,9 @@ async fn switch_back(SecuredPair { terminal, .. }: &SecuredPair) {
     terminal
         .enter("truemirror switch --to east --fence --yes")
         .await;
-    terminal.wait_for("truemirror status").await;
+    terminal
+        .wait_for("truemirror status | grep 'are in sync'")
+        .await;
 }
 
 async fn fail_over(
