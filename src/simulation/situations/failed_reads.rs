@@ -78,7 +78,7 @@ pub(super) fn assert_nothing_is_hidden(arrange: impl AsyncFnOnce(&mut Stage)) {
         stage.before_record = Some(|stage, host, command| {
             Box::pin(async move {
                 if command == "status" {
-                    check_each_fault(stage, host).await;
+                    Box::pin(check_each_fault(stage, host)).await;
                 }
             })
         });
@@ -133,7 +133,7 @@ async fn check_each_fault(stage: &Stage, host: Host) {
                     is_finish_blocked(stage, host).await,
                 )
             };
-            let (during, is_blocked) = fault.during(cluster, commands).await;
+            let (during, is_blocked) = Box::pin(fault.during(cluster, commands)).await;
 
             let is_admitted = during.iter().any(|finding| {
                 !before.contains(finding) && ADMISSIONS.into_iter().any(|code| finding.is(code))
@@ -164,7 +164,10 @@ fn no_failed_read_lets_finish_overlook_late_writes() {
                 produce(&stage.east, "orders", 1);
                 is_finish_blocked(stage, INTO_WEST).await
             };
-            assert!(fault.during(&stage.east, finishing).await, "{fault:?}");
+            assert!(
+                Box::pin(fault.during(&stage.east, finishing)).await,
+                "{fault:?}"
+            );
 
             stage.settle().await;
             stage
