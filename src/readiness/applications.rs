@@ -55,7 +55,7 @@ pub struct GroupMember {
 pub struct ConsumedTopic {
     pub name: String,
     pub active: Option<String>,
-    /// This and the next fields are those of [`GroupPosition`].
+    /// This and the next fields are those of `GroupPosition`.
     pub reads_on: Option<String>,
     pub lag: Option<i64>,
     pub behind: Option<i64>,
