@@ -37,6 +37,9 @@ const TEAMS: [Team; 3] = [SHOP, BILLING, SEARCH];
 /// The producers rest at this count while the guide shows numbers.
 const FIRST_RECORDS: usize = 20;
 
+/// A team writes so many records right after its move, and then rests again.
+const RECORDS_AFTER_MOVE: usize = 5;
+
 struct Migration {
     applications: [Application; 3],
     old: Site,
@@ -120,10 +123,11 @@ impl Migration {
         application.stop().await;
         switch(&self.terminal).await;
 
-        application.produce_up_to(usize::MAX);
+        let count = application.sent() + RECORDS_AFTER_MOVE;
+        application.produce_up_to(count);
         application.start(&self.new.kafka);
         application
-            .receives(application.team.topics[0], application.sent() + 5)
+            .receives(application.team.topics[0], count)
             .await;
     }
 
@@ -253,6 +257,7 @@ async fn three_teams_move_in_three_waves_and_truemirror_leaves_no_trace() {
         .await;
     for wave in [1, 2] {
         migration.move_team_by(wave, &page.step("switch")).await;
+        migration.produce_up_to(usize::MAX);
         migration.revoke(TEAMS[wave]).await;
     }
 
@@ -297,6 +302,7 @@ mod long {
             migration
                 .move_team(wave, async |terminal| terminal.enter(&switch).await)
                 .await;
+            migration.produce_up_to(usize::MAX);
 
             let terminal = &migration.terminal;
             terminal.wait_for("truemirror status").await;
