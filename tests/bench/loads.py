@@ -23,6 +23,8 @@ from protocol import Client, small_batch, text
 # The partitions of a topic, and the topics of a group.
 WIDTH = 3
 TOPICS_AT_ONCE = 200
+# The calls of `status` in each turn of a copier.
+STATUS_CALLS = 7
 HELD = {"cleanup.policy": "delete", "compression.type": "producer", "max.message.bytes": "1048588",
         "message.timestamp.after.max.ms": str(2**63 - 1), "message.timestamp.before.max.ms": str(2**63 - 1),
         "message.timestamp.type": "CreateTime", "retention.bytes": "-1", "retention.ms": "-1"}
@@ -92,6 +94,13 @@ def in_percent(shares: dict[str, float]) -> str:
     return ", ".join(f"{part} {share:.1%}" for part, share in shares.items())
 
 
+def timed_command(pair: Pair, name: str, command: str) -> tuple[list[str], float]:
+    """Returns the lines that a command prints, and its seconds. It must exit with 0."""
+    begun = time.monotonic()
+    lines = checked([pair.programs[name], command, "--config", pair.directory / f"{pair.mirror}.toml"]).splitlines()
+    return lines, time.monotonic() - begun
+
+
 def idle_groups(options: Namespace, directory: Path) -> None:
     """The copiers take turns in one mirror. Each is measured after a restart, so none of them has the work of the first start."""
     pair = Pair(options, directory)
@@ -106,17 +115,23 @@ def idle_groups(options: Namespace, directory: Path) -> None:
 
     say(f"{len(topics)} topics and {groups} groups are copied")
     own_shares: dict[str, list[float]] = {name: [] for name in options.only}
+    status_seconds: dict[str, list[float]] = {name: [] for name in options.only}
     for name in options.only * options.runs:
         process, log = pair.start(name, "team-.*", pair.mirror)
         seconds_until(process, log, "mirroring", len(topics) * WIDTH)
         shares = idle_shares(pair, process.pid, options.seconds)
+        status = statistics.median(timed_command(pair, name, "status")[1] for _ in range(STATUS_CALLS))
         pair.stop(name, process)
-        say(f"{name} is idle, of a core: {in_percent(shares)}")
+        say(f"{name} is idle, of a core: {in_percent(shares)}; status takes {status:.2f} s")
         own_shares[name].append(shares["truemirror"])
+        status_seconds[name].append(status)
 
     if options.before:
-        ours, before = (statistics.median(own_shares[name]) for name in ("truemirror", "before"))
-        say(f"truemirror / before: idle CPU time {ours / before:.2f}")
+        say(f"truemirror / before: idle CPU time {ratio_to_before(own_shares):.2f}, status {ratio_to_before(status_seconds):.2f}")
+
+
+def ratio_to_before(samples: dict[str, list[float]]) -> float:
+    return statistics.median(samples["truemirror"]) / statistics.median(samples["before"])
 
 
 def many_topics(options: Namespace, directory: Path) -> None:
@@ -130,9 +145,8 @@ def many_topics(options: Namespace, directory: Path) -> None:
     say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone; CPU s: {used}")
     say(f"idle, of a core: {in_percent(idle_shares(pair, process.pid, options.seconds))}")
     for command in ("status", "check"):
-        begun = time.monotonic()
-        lines = checked([pair.programs[name], command, "--config", directory / f"{pair.mirror}.toml"]).splitlines()
-        say(f"{command}: {len(lines)} lines in {time.monotonic() - begun:.1f} s")
+        lines, seconds = timed_command(pair, name, command)
+        say(f"{command}: {len(lines)} lines in {seconds:.1f} s")
     commit(Client(pair.source.ports[0]), topics, 1)
     say(checked([pair.programs[name], "switch", "--all", "--yes", "--mirror", pair.mirror, "--server", f"127.0.0.1:{pair.listener_port}"]))
     say(f"peak memory: {memory_mib(process.pid):.0f} MiB")
