@@ -46,7 +46,7 @@ fn before_failover(facts: &MirrorFacts<'_>, topics: Vec<Arc<str>>) -> Option<Fin
         "let mirroring catch up. Offset sync waits for the records only up to max_wait in \
          [mirror.groups]\n\
          to see why it is lagging, run: {}",
-        describe_command(facts,)
+        describe_command(facts)
     );
     Some(Finding::new(Severity::Note, Code::CommitsAhead, text, remedy).about(topics))
 }

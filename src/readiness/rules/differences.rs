@@ -238,7 +238,7 @@ fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison
         Kind::NoLeader | Kind::LeaderSilent => leader_remedy(facts, &alike.topics),
         Kind::OpenTransaction => format!(
             "end the transaction. For the command that aborts it, run: {}",
-            describe_command(facts,)
+            describe_command(facts)
         ),
         Kind::Unreplicated => format!("restart the offline brokers of {source}"),
         Kind::ReplicasOutOfSync => {
@@ -249,7 +249,7 @@ fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison
         }
         Kind::LogBehind => format!(
             "see the reason for each partition: {}",
-            describe_command(facts,)
+            describe_command(facts)
         ),
         Kind::GroupOnStandby | Kind::GroupOnBoth => format!(
             "stop its consumers on {destination}, or give them a different group.id\n{EXCLUDE}"
@@ -275,7 +275,7 @@ fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison
         }
         Kind::GroupsHidden => format!(
             "narrow mirror.groups.include to the groups that truemirror may describe, or {}",
-            group_grants(facts,)
+            group_grants(facts)
         ),
         Kind::UnmirroredInput if alike.severity == Note => format!(
             "mirror.topics.exclude names it, so make sure that the applications do not need it on \

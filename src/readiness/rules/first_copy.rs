@@ -59,7 +59,7 @@ pub(crate) fn first_copy_finding(
     );
     let remedy = format!(
         "wait for it to complete. To follow it, run: {}",
-        describe_command(facts,)
+        describe_command(facts)
     );
     Some(Finding::new(Severity::Wait, Code::FirstCopy, text, remedy).about(topics))
 }

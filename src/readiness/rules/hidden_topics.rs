@@ -66,7 +66,7 @@ pub(crate) fn names_to_probe(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
 }
 
 fn is_surely_visible(facts: &MirrorFacts<'_>, name: &str) -> bool {
-    matches!(source_authorizer(facts,), Authorizer::Absent) || facts.source.topic_id(name).is_some()
+    matches!(source_authorizer(facts), Authorizer::Absent) || facts.source.topic_id(name).is_some()
 }
 
 fn probed_patterns<'f>(facts: &MirrorFacts<'f>) -> Vec<PatternProbes<'f>> {

@@ -142,7 +142,7 @@ pub(crate) fn await_mirroring(facts: &MirrorFacts<'_>) -> String {
     if facts.is_local && facts.situation.is_in_process {
         return format!(
             "wait. To follow the progress, run: {}",
-            describe_command(facts,)
+            describe_command(facts)
         );
     }
 
