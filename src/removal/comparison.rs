@@ -6,10 +6,11 @@ use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use truemirror_domain::failback::history::behind_stop;
+use truemirror_domain::failback::recreate::divergence;
 use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::side::Side;
-use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_takeover::Cut;
 use truemirror_verify::Surplus;
 use truemirror_verify::alignment::Alignment;
@@ -136,15 +137,42 @@ impl Subject<'_> {
     pub async fn rescue_starts_in(&self, partitions: Vec<i32>) -> Result<Vec<(i32, i64)>, Unknown> {
         let own_beginnings = &self.own_beginnings().await?;
 
+        // These ends are read first, so that each later comparison covers all records before them.
+        let mut mirrored = partitions.clone();
+        mirrored.retain(|index| self.was_mirroring(*index));
+        let mirrored_ends = &self.ends_of(Side::Destination, mirrored).await?;
+
         let starts = stream::iter(partitions).map(|index| async move {
             if let Some(own) = own_beginnings.get(&index) {
                 return Ok((index, own.start));
             }
             let logs = self.both_logs(index);
             let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
-            Ok((index, offset.map_err(Unknown::of)?))
+            let offset = offset.map_err(Unknown::of)?;
+
+            // A repair stops all partitions of its topic. If the source then compacts the last
+            // mirrored records of a healthy one, only the destination has them. They need neither a
+            // rescue nor approval: a stopped partition compares as equal only if the source has a
+            // newer value for each of their keys.
+            if let Some(ends) = mirrored_ends.get(&index)
+                && offset < ends.high_watermark
+                && Box::pin(self.compare_partition(index)).await == TopicComparison::Same
+            {
+                return Ok((index, ends.high_watermark));
+            }
+            Ok((index, offset))
         });
         starts.buffered(COMPARED_AT_ONCE).try_collect().await
+    }
+
+    /// True if this turn has mirrored the partition, and has found no difference in it.
+    fn was_mirroring(&self, index: i32) -> bool {
+        let topic_id = self.topics.destination.topic_id;
+        let has_no_difference = |state: &PartitionValue| {
+            divergence(state).is_none_or(|divergence| !divergence.differs_in(topic_id))
+        };
+        self.earlier_copy(index).running().is_some()
+            && self.state(index).is_some_and(has_no_difference)
     }
 
     /// By partition: the first offsets of the destination, if the source lacks them without having

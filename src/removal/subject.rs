@@ -199,7 +199,16 @@ impl<'a> Subject<'a> {
     /// Requests the ends of all partitions from the leaders of one side.
     pub async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
         let indexes = self.topics[side].partitions.keys();
-        let partitions: Vec<_> = indexes.map(|index| self.partition(*index)).collect();
+        self.ends_of(side, indexes.copied().collect()).await
+    }
+
+    /// Like [`Self::ends`], for some partitions.
+    pub(super) async fn ends_of(
+        &self,
+        side: Side,
+        indexes: Vec<i32>,
+    ) -> Result<BTreeMap<i32, Ends>, Unknown> {
+        let partitions: Vec<_> = indexes.iter().map(|index| self.partition(*index)).collect();
         let options = VerifyOptions {
             patience: LEADER_TIMEOUT,
             ..self.verify_options()

@@ -1,7 +1,11 @@
 //! Which repairs wait for approval, and what happens to their records in the meantime.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+
 use super::play;
-use super::stage::{Stage, expire, log_of, produce};
+use super::stage::{Stage, expire, log_of, produce, produce_to};
 use super::table::{
     EAST, INTO_EAST, INTO_WEST, WEST, configuration, lose_east_and_fail_over, start_mirror,
     start_pair,
@@ -52,6 +56,38 @@ fn a_failover_approves_only_earlier_records_whatever_the_clock_of_the_host_says(
             });
         }
     }
+}
+
+#[test]
+fn compaction_of_a_healthy_partition_during_a_repair_needs_no_approval() {
+    const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
+
+    play(async |stage| {
+        stage.east.change(|state| {
+            let configs = &mut state.topics.get_mut("orders").unwrap().configs;
+            configs.insert("cleanup.policy".into(), "compact".into());
+        });
+        start_pair(stage).await;
+        lose_east_and_fail_over(stage).await;
+
+        // Whenever the repair stops partition 1, west compacts its last mirrored record.
+        let west = stage.west.clone();
+        let updating = async {
+            loop {
+                produce_to(&west, "orders", 1, 1);
+                west.change(|state| state.partition("orders", 1).unwrap().log.compact(i64::MAX));
+                sleep(UPDATE_INTERVAL).await;
+            }
+        };
+        stage.east.start();
+        tokio::select! {
+            never = updating => never,
+            () = stage.start(EAST) => {}
+        }
+
+        assert_eq!(log_of(&stage.east, "orders").end(), 105);
+        stage.expect(EAST, "status", 4, "saved 20 records").await;
+    });
 }
 
 #[test]

@@ -237,6 +237,11 @@ fn arguments<'a>(command: &'a str, file: &'a str, site: Option<&'a str>) -> Vec<
 
 /// Appends a batch to partition 0. Records of different clusters are never equal.
 pub(super) fn produce(cluster: &Kafka, topic: &str, count: i64) {
+    produce_to(cluster, topic, 0, count);
+}
+
+/// The keys are the same in each batch.
+pub(super) fn produce_to(cluster: &Kafka, topic: &str, partition: i32, count: i64) {
     cluster.change(|state| {
         let record = |offset| Record {
             offset,
@@ -248,7 +253,8 @@ pub(super) fn produce(cluster: &Kafka, topic: &str, count: i64) {
         let records: Vec<Record> = (0..count).map(record).collect();
 
         let batch = encode_batch(&records, 0, &BatchOptions::plain(Codec::None)).unwrap();
-        state.partition(topic, 0).unwrap().log.append(&batch);
+        let log = &mut state.partition(topic, partition).unwrap().log;
+        log.append(&batch);
     });
 }
 

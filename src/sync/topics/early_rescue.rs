@@ -42,9 +42,8 @@ pub(super) async fn rescue_early(
         source: &original,
         destination: &copy,
     };
-    let history = context.newest_turns(topic, topics.map(|topic| topic.topic_id), count(&copy));
     let facts = RepairFacts::of(context, topic, topics);
-    let subject = facts.subject(&[], &history, &record);
+    let subject = facts.subject(&[], &record);
 
     let mut pass = Pass::begin(context, subject, &record).await?;
     let outcome = Box::pin(pass.save_new_records(partitions)).await;

@@ -351,13 +351,7 @@ impl TopicReconciler {
             }
 
             let entry = self.topics.get(&name).map(Topic::entry);
-            let history = match (&work, entry) {
-                (TopicWork::Recreate, Some(entry)) => {
-                    context.newest_turns(&name, steps::ids_of(entry), entry.partitions)
-                }
-                _ => Vec::new(),
-            };
-            let step = steps::start(Arc::clone(context), name, work, entry, history);
+            let step = steps::start(Arc::clone(context), name, work, entry);
             self.running.push(step);
         }
 

@@ -23,7 +23,6 @@ use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::names::abridged;
-use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
@@ -79,9 +78,8 @@ pub(super) async fn recreate(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
-    history: Vec<CommonRecords>,
 ) -> Result<Option<Ready>, StepError> {
-    let outcome = run_acts(context, topic, source_topic_id, &history).await;
+    let outcome = run_acts(context, topic, source_topic_id).await;
     // A former coordinator must not write over the reasons of its successor.
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
@@ -98,7 +96,6 @@ async fn run_acts(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
-    history: &[CommonRecords],
 ) -> Result<Option<Ready>, StepError> {
     let ids = |destination| BySide {
         source: source_topic_id,
@@ -182,7 +179,7 @@ async fn run_acts(
             destination: &copy,
         };
         let facts = RepairFacts::of(context, topic, topics);
-        let subject = facts.subject(&partitions, history, &record);
+        let subject = facts.subject(&partitions, &record);
 
         let acted = match step {
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,

@@ -19,6 +19,7 @@ pub(super) struct RepairFacts<'f> {
     context: &'f Context,
     name: &'f Arc<str>,
     topics: BySide<&'f TopicMetadata>,
+    common_records: Vec<CommonRecords>,
     source_began_at: OffsetsByPartition,
     compaction: CompactionNotes,
 }
@@ -35,6 +36,7 @@ impl<'f> RepairFacts<'f> {
             context,
             name,
             topics,
+            common_records: context.newest_turns(name, ids, partitions),
             source_began_at: context
                 .ask_earlier(|earlier| earlier.source_began_at(name, ids, partitions)),
             compaction: compaction::notes(context, name, ids),
@@ -44,7 +46,6 @@ impl<'f> RepairFacts<'f> {
     pub(super) fn subject(
         &'f self,
         states: &'f [(i32, PartitionValue)],
-        common_records: &'f [CommonRecords],
         record: &'f TopicValue,
     ) -> Subject<'f> {
         Subject {
@@ -56,7 +57,7 @@ impl<'f> RepairFacts<'f> {
             name: self.name,
             topics: self.topics,
             states,
-            common_records,
+            common_records: &self.common_records,
             source_began_at: &self.source_began_at,
             compaction: &self.compaction,
             restored_configs: &record.restored_configs,

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
-use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{TopicAction, TopicEntry, TopicGate};
@@ -119,15 +118,7 @@ pub(super) fn start_restores(
     context: &Arc<Context>,
     topics: Vec<Arc<str>>,
 ) -> Vec<BoxFuture<'static, Event>> {
-    let step = |topic| {
-        start(
-            Arc::clone(context),
-            topic,
-            TopicWork::Restore,
-            None,
-            Vec::new(),
-        )
-    };
+    let step = |topic| start(Arc::clone(context), topic, TopicWork::Restore, None);
     if topics.len() < 2 {
         return topics.into_iter().map(step).collect();
     }
@@ -155,21 +146,19 @@ pub(super) fn start_restores(
 }
 
 /// The ids of the original and of the copy.
-pub(super) fn ids_of(entry: &TopicEntry) -> BySide<TopicId> {
+fn ids_of(entry: &TopicEntry) -> BySide<TopicId> {
     BySide {
         source: entry.source_topic_id,
         destination: entry.destination_topic_id,
     }
 }
 
-/// The future of a step. `entry` is absent if the topic was recovered while the step waited. Only a
-/// recreation needs `history`.
+/// The future of a step. `entry` is absent if the topic was recovered while the step waited.
 pub(super) fn start(
     context: Arc<Context>,
     topic: Arc<str>,
     work: TopicWork,
     entry: Option<&TopicEntry>,
-    history: Vec<CommonRecords>,
 ) -> BoxFuture<'static, Event> {
     let ids = entry.map(ids_of).unwrap_or_default();
     let known_partitions = entry.map_or(0, |entry| entry.partitions);
@@ -194,7 +183,7 @@ pub(super) fn start(
             }
             TopicWork::Restore => StepResult::Restored(restore(&context, &topic).await),
             TopicWork::Recreate => {
-                let result = recreate(&context, &topic, ids.source, history);
+                let result = recreate(&context, &topic, ids.source);
                 StepResult::Recreated(Box::pin(result).await)
             }
         };
