@@ -83,6 +83,8 @@ pub(crate) struct State {
     auto_created_partitions: Option<usize>,
     /// A policy rejects any change to these configs of an existing topic.
     pub(crate) fixed_configs: BTreeSet<&'static str>,
+    /// Only the brokers have these topic configs, so the controller ignores their removal.
+    pub(crate) stale_configs: BTreeSet<&'static str>,
     pub(crate) topics: BTreeMap<Arc<str>, Topic>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     guest: Option<Guest>,

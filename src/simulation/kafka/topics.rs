@@ -299,6 +299,7 @@ impl State {
                             Some(value) if config.config_operation == SET => {
                                 topic.configs.insert(key, value.to_string())
                             }
+                            Some(_) | None if self.stale_configs.contains(&*key) => None,
                             Some(_) | None => topic.configs.remove(&key),
                         };
                     }

@@ -50,6 +50,19 @@ fn a_failover_keeps_the_retention_although_the_default_has_changed_during_the_ou
     });
 }
 
+#[test]
+fn an_override_whose_removal_has_no_effect_is_replaced_with_the_original_value() {
+    play(async |stage| {
+        start_pair(stage).await;
+        let key = "message.timestamp.after.max.ms";
+        stage.west.state().stale_configs.insert(key);
+
+        stage.operate(WEST, "switch --to west --yes").await;
+        assert_eq!(config(&stage.west, key), "3600000");
+        stage.expect(WEST, "status", 0, "No action needed").await;
+    });
+}
+
 async fn mirror_compacted_topic_under_fixed_policy(stage: &mut Stage) {
     set(&stage.east, "cleanup.policy", "compact");
     stage.west.state().fixed_configs.insert("cleanup.policy");

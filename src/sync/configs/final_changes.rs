@@ -42,6 +42,9 @@ pub type Restorations = BTreeMap<Arc<str>, Restoration>;
 /// By topic: the rejected values, or an error that is not about a value.
 pub type Outcomes = BTreeMap<Arc<str>, Result<Rejections, AdminError>>;
 
+/// By topic: the effective values that are not the intended ones.
+pub(crate) type Mismatches = BTreeMap<Arc<str>, Vec<ConfigMismatch>>;
+
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
     #[error(transparent)]
@@ -104,7 +107,8 @@ impl FinalChanges {
     /// Makes all changes of a topic at once. After a rejection it makes them one by one, and the
     /// retention limits last, because they depend on `cleanup.policy`.
     pub(crate) async fn apply(&self, plans: &Restorations) -> Result<Outcomes, RequestError> {
-        let mut outcomes = self.apply_at_once(plans).await?;
+        let changes = plans.iter().map(|(topic, plan)| (topic, plan.changes()));
+        let mut outcomes = self.apply_at_once(changes.collect()).await?;
         let remaining: Vec<_> = plans
             .iter()
             .filter(|(topic, _)| !outcomes.contains_key(*topic))
@@ -135,12 +139,10 @@ impl FinalChanges {
     }
 
     /// Has an outcome only for the topics whose changes were all accepted.
-    async fn apply_at_once(&self, plans: &Restorations) -> Result<Outcomes, RequestError> {
-        let changes: Vec<_> = plans
-            .iter()
-            .map(|(topic, plan)| (topic, plan.changes()))
-            .collect();
-
+    async fn apply_at_once(
+        &self,
+        changes: Vec<(&Arc<str>, Vec<ConfigChange>)>,
+    ) -> Result<Outcomes, RequestError> {
         let mut outcomes = Outcomes::new();
         for topics in changes.chunks(TOPICS_AT_ONCE) {
             let request = topics
@@ -209,13 +211,40 @@ impl FinalChanges {
         Ok(())
     }
 
-    /// Reads the effective values of the changed topics, and compares them with the intended ones.
-    /// Leaves out a topic that the broker does not describe.
-    pub(crate) async fn read_back(
+    /// Reads the changes back. If removing an override has had no effect, sets the intended value
+    /// on the topic instead. Returns the values that still differ.
+    ///
+    /// After a restart, a broker can keep the configs of a deleted topic, and apply them to the
+    /// next topic of that name. The controller does not have them, so it ignores their removal.
+    pub(crate) async fn confirm(
         &self,
         plans: &Restorations,
         outcomes: &Outcomes,
-    ) -> Result<BTreeMap<Arc<str>, Vec<ConfigMismatch>>, RequestError> {
+    ) -> Result<Mismatches, RequestError> {
+        let mismatches = self.read_back(plans, outcomes).await?;
+
+        let corrections = mismatches.iter().filter_map(|(topic, mismatches)| {
+            let rejections = outcomes.get(topic)?.as_ref().ok()?;
+            let changes = ignored_removals(plans.get(topic)?, rejections, mismatches);
+            (!changes.is_empty()).then_some((topic, changes))
+        });
+
+        // A topic accepts all of its corrections or none, so retention never returns without its
+        // `cleanup.policy`.
+        let corrected = self.apply_at_once(corrections.collect()).await?;
+        if corrected.is_empty() {
+            return Ok(mismatches);
+        }
+        self.read_back(plans, outcomes).await
+    }
+
+    /// Reads the effective values of the changed topics, and compares them with the intended ones.
+    /// Leaves out a topic that the broker does not describe.
+    async fn read_back(
+        &self,
+        plans: &Restorations,
+        outcomes: &Outcomes,
+    ) -> Result<Mismatches, RequestError> {
         let keys = plans
             .values()
             .flat_map(Restoration::changes)
@@ -273,6 +302,25 @@ impl FinalChanges {
         }
         Ok(described)
     }
+}
+
+/// The changes that set the intended values of overrides whose removal was accepted without effect.
+fn ignored_removals(
+    plan: &Restoration,
+    rejections: &Rejections,
+    mismatches: &[ConfigMismatch],
+) -> Vec<ConfigChange> {
+    let is_still_in_force = |key: &Arc<str>| {
+        let mismatch = mismatches.iter().find(|mismatch| mismatch.key == *key);
+        mismatch.is_some_and(|mismatch| plan.current().get(key) == Some(&mismatch.effective))
+    };
+
+    plan.changes()
+        .into_iter()
+        .filter(|(key, value)| value.is_none() && !rejections.contains_key(key))
+        .filter(|(key, _)| is_still_in_force(key))
+        .filter_map(|(key, _)| Some((Arc::clone(&key), Some(plan.intended(&key)?))))
+        .collect()
 }
 
 fn destination_configs(configs: Configs, of_state_topic: &Configs) -> DestinationConfigs {

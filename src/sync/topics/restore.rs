@@ -1,14 +1,13 @@
 //! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and
 //! removes the ACL that denies writes. Must not decide when a topic is stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::{info, warn};
 use truemirror_domain::shard::EpochChange;
-use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::TopicId;
@@ -20,7 +19,7 @@ use super::describe::at_destination;
 use super::hand_over;
 use super::size_limit::keep_room;
 use super::step_error::{StepError, refused_configs};
-use crate::configs::final_changes::{FinalChanges, Restorations};
+use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
 
@@ -185,7 +184,7 @@ async fn restore_configs(
     restored: &mut BTreeSet<Arc<str>>,
 ) -> Result<(), StepError> {
     let outcomes = requests.apply(plans).await?;
-    let mismatches = requests.read_back(plans, &outcomes).await?;
+    let mismatches = requests.confirm(plans, &outcomes).await?;
 
     // The notes come before the end of the stop, so a reverse mirror never starts without them.
     note_mismatches(context, &mismatches).await?;
@@ -205,10 +204,7 @@ async fn restore_configs(
     }
 }
 
-async fn note_mismatches(
-    context: &Context,
-    by_topic: &BTreeMap<Arc<str>, Vec<ConfigMismatch>>,
-) -> Result<(), StepError> {
+async fn note_mismatches(context: &Context, by_topic: &Mismatches) -> Result<(), StepError> {
     let mirror = &context.mirror;
     let mut notes = Vec::new();
     for (topic, mismatches) in by_topic {
