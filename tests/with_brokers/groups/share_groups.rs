@@ -115,6 +115,8 @@ mod long {
         share_group(active, &group, &topic).await;
         set_share_offset(active, &group, &topic, 0).await;
         let (mut copying, mut waiting) = start_pair(active, standby, &[&topic], "").await;
+        // Until this first sync, a switch names the group because it has no offset on the standby.
+        wait_share_offset(standby, &group, &topic, 0).await;
 
         let mut next_job = 0;
         for mirror in ["test", "test-back", "test", "test-back"] {
