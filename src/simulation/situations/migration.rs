@@ -160,6 +160,45 @@ fn a_revocation_on_the_new_cluster_stays_and_reaches_a_standby() {
 }
 
 #[test]
+fn a_group_that_stays_gets_its_position_back_after_a_slow_repair() {
+    const POLL_PAUSE: Duration = Duration::from_millis(1);
+    /// Longer than the interval of the offset sync.
+    const SLOW_FETCH: Duration = Duration::from_secs(20);
+
+    play(async |stage| {
+        begin(stage, WEST).await;
+        stage.operate(WEST, FIRST_WAVE).await;
+        set_offset(&mut stage.east.state(), 70);
+        produce(&stage.east, "orders", 1);
+        stage.settle().await;
+
+        let (east, west) = (stage.east.clone(), stage.west.clone());
+        let slow_copy = async {
+            let has_old_topic = || {
+                let mut state = east.state();
+                let partition = state.partition("orders", 0);
+                partition.is_ok_and(|partition| partition.log.end() > 0)
+            };
+            while has_old_topic() {
+                sleep(POLL_PAUSE).await;
+            }
+
+            west.state().faults.fetch_time = SLOW_FETCH;
+            sleep(SLOW_FETCH).await;
+            assert_eq!(position(&east), 0);
+            west.state().faults.fetch_time = Duration::ZERO;
+        };
+        let ((), slowed) = tokio::join!(
+            stage.operate(EAST, "recover --mirror west-to-east --topics orders --yes"),
+            timeout(3 * SLOW_FETCH, slow_copy)
+        );
+
+        slowed.unwrap();
+        assert_eq!(position(&stage.east), 70);
+    });
+}
+
+#[test]
 fn a_busy_group_takes_its_progress_in_the_copy_along() {
     play(async |stage| {
         begin(stage, WEST).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
-use truemirror_coordinator::Unavailable;
+use truemirror_coordinator::{PairRecords, Pairing, Unavailable};
 use truemirror_domain::groups::GroupKind;
 use truemirror_domain::groups::repairs::{lost_offset, step_towards};
 use truemirror_domain::state_topic::group_records::{
@@ -189,10 +189,21 @@ pub(super) async fn take_over(
 
 /// Ends the limits of the groups that only wait for a copy to grow, if they have commits
 /// `at_source`. The copy of these commits moves them on.
+///
+/// A group that has not moved with its topic keeps its limits: its offset on the source is the one
+/// that the switch has left there, and is never synced back.
 pub(super) async fn leave_to_copy(
+    context: &MirrorContext,
     records: &mut RoundRecords,
     at_source: &OffsetsByGroup,
 ) -> Result<(), Unavailable> {
+    let pairing = context.states.pairing(&context.mirror);
+    let is_synced = |group: &Arc<str>, name: &TopicPartition, offset: i64| {
+        let pair = pairing.as_deref().map(Pairing::records);
+        pair.and_then(PairRecords::migrating_pair)
+            .is_none_or(|pair| !pair.has_copied(group, name, offset))
+    };
+
     let mut changes = Vec::new();
     for key in &records.awaiting_copy {
         if let GroupKey::Commits { topic, group } = key
@@ -201,7 +212,8 @@ pub(super) async fn leave_to_copy(
         {
             // The copy commits nothing in a topic with limits, so one copied partition ends them
             // all. The other partitions keep their safe commits.
-            if offsets.keys().any(|name| name.topic == *topic) {
+            let mut of_topic = offsets.iter().filter(|(name, _)| name.topic == *topic);
+            if of_topic.any(|(name, committed)| is_synced(group, name, committed.offset)) {
                 let mut record = record.clone();
                 record.limits.clear();
                 changes.push((key.clone(), Some(GroupValue::Commits(record))));

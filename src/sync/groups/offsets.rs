@@ -158,6 +158,12 @@ impl OurOffsets {
         }
     }
 
+    /// True if truemirror has committed this offset, and no client.
+    pub(super) fn has_committed(&self, group: &str, name: &TopicPartition, offset: i64) -> bool {
+        self.of(group, name)
+            .is_some_and(|known| known.tracker.has(name.partition, offset))
+    }
+
     /// The source's offsets that differ from the destination's, and those that must be renewed.
     pub(super) fn differing(
         &self,

@@ -230,7 +230,7 @@ impl OffsetCopy {
 
         let mut at_source = self.read_source(scope, &copies, &records, stats).await;
         if asks_all_groups {
-            inherited::leave_to_copy(&mut records, &at_source).await?;
+            inherited::leave_to_copy(&self.context, &mut records, &at_source).await?;
             self.follow_deletions(&copies, &at_source, &records, stats)
                 .await;
         }
@@ -368,10 +368,16 @@ impl OffsetCopy {
 
         pending.retain(|group, offsets| {
             offsets.retain(|name, committed| {
-                let has_own = at_destination
+                let current = at_destination
                     .get(group)
-                    .is_some_and(|own| own.offsets.contains_key(name));
-                !(has_own && pair.has_copied(group, name, committed.offset))
+                    .and_then(|own| own.offsets.get(name));
+
+                // A repair can rewind the group to records that it had consumed before the switch.
+                let has_progress = current.is_some_and(|current| {
+                    current.offset >= committed.offset
+                        || !self.ours.has_committed(group, name, current.offset)
+                });
+                !(has_progress && pair.has_copied(group, name, committed.offset))
             });
             !offsets.is_empty()
         });

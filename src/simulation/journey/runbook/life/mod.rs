@@ -9,7 +9,7 @@ mod disasters;
 mod retention;
 mod waiting_repairs;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::sleep;
@@ -41,6 +41,14 @@ struct Used {
     dropped: BTreeMap<u64, i64>,
     /// The retention that the applications rely on. A switch must not shorten it.
     retention_ms: u64,
+    last_commit: Cell<Option<LastCommit>>,
+}
+
+/// The last offset that the group of a topic has committed itself.
+#[derive(Clone, Copy)]
+struct LastCommit {
+    side: usize,
+    offset: i64,
 }
 
 impl Used {
@@ -293,6 +301,7 @@ impl<'w> Life<'w> {
                 rights: BTreeMap::new(),
                 dropped: BTreeMap::new(),
                 retention_ms: retention::retention_ms(&clusters[side], name),
+                last_commit: Cell::default(),
             },
         );
 
@@ -350,7 +359,9 @@ impl<'w> Life<'w> {
         let written = self.produce(&partition, side);
         if is_active {
             let offset = cluster.state().partition(name, 0).unwrap().log.end();
-            self.used[name].records.borrow_mut().extend(written);
+            let used = &self.used[name];
+            used.records.borrow_mut().extend(written);
+            used.last_commit.set(Some(LastCommit { side, offset }));
             cluster.state().group(name).offsets.insert(
                 partition,
                 Commit {
@@ -484,9 +495,13 @@ impl<'w> Life<'w> {
                     .get(&TopicPartition::new(name, 0))
                     .map(|commit| commit.offset.max(start))
             });
+
+            // A group that has last worked on the new cluster keeps the progress that it made there.
+            let own_progress = used.last_commit.get().filter(|last| last.side == to);
+            let highest = before.max(own_progress.map(|last| last.offset));
             assert!(
-                before.is_none() || before == after,
-                "a switch leaves the commit of {name} behind"
+                before.is_none() || (before..=highest).contains(&after),
+                "a switch leaves the commit of {name} behind: {before:?} has become {after:?}"
             );
             assert!(
                 !new.denies_write(name, APPLICATIONS),
