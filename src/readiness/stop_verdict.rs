@@ -40,6 +40,8 @@ pub struct StopVerdict {
     pub incomplete: BTreeSet<String>,
     /// The topics whose copy is missing their first records.
     pub starting_late: BTreeSet<String>,
+    /// The topics whose logs the verdict could not read, so their first records may be missing too.
+    pub unchecked: BTreeSet<String>,
     /// Why the source can have records in other topics, too.
     pub doubt: Option<String>,
     pub contact: SourceContact,
@@ -71,6 +73,11 @@ impl StopVerdict {
         topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
         topics.retain(|topic| is_selected(topic));
 
+        let failed_reads = findings.iter().filter(|finding| {
+            finding.blocks_switch() && (finding.is(Code::NotChecked) || finding.is(Code::NoLeader))
+        });
+        let unchecked = failed_reads.flat_map(|read| read.topics.clone()).collect();
+
         findings.retain(Finding::is_warning_of_failover);
         let topics_with = |code| {
             let losses = findings.iter().filter(|loss| loss.is(code));
@@ -79,6 +86,7 @@ impl StopVerdict {
         Self {
             incomplete: topics_with(Code::NotCopied),
             starting_late: topics_with(Code::StandbyStartsLate),
+            unchecked,
             is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
             contact,
             losses: findings,

@@ -282,6 +282,9 @@ impl Forecast {
                 row.loss = Loss::unknown(Unknown::NotCopied);
             } else if verdict.starting_late.contains(name) {
                 row.loss = Loss::unknown(Unknown::StandbyStartsLate);
+            } else if verdict.unchecked.contains(name) && row.loss.records().most.is_some() {
+                // The count covers only the ends of the logs. The verdict compares their starts.
+                row.loss = Loss::unknown(Unknown::NoLeader);
             }
         }
 
@@ -879,6 +882,30 @@ mod tests {
         };
         let error = losses.check_limits(&limits).unwrap_err().to_string();
         assert!(error.contains("the state topic of eu"), "{error}");
+    }
+
+    #[test]
+    fn a_count_is_no_upper_bound_if_the_verdict_could_not_read_the_same_logs() {
+        let forecast = Forecast {
+            mirror: mirror(),
+            forecast: Some(forecast()),
+            refresh_interval: None,
+            observations: observations(),
+        };
+        let selection = Selection::of_or_all(&[]);
+        let bounded_topics = |verdict: &StopVerdict| -> BTreeSet<String> {
+            let rows = forecast.losses(&selection, verdict).rows.into_iter();
+            rows.filter(|row| row.loss.records().most.is_some())
+                .map(|row| row.topic.topic_name.to_string())
+                .collect()
+        };
+
+        let verdict = StopVerdict {
+            unchecked: bounded_topics(&StopVerdict::default()),
+            ..StopVerdict::default()
+        };
+        assert!(!verdict.unchecked.is_empty());
+        assert!(bounded_topics(&verdict).is_empty());
     }
 
     #[test]
