@@ -156,12 +156,9 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
-        let lowest_key = NoteKind::LateStart.of(&Arc::default(), &Arc::default());
-        let notes = shards
-            .iter()
-            .flat_map(|followed| followed.shown().notes().range(&lowest_key..));
-        let notes =
-            notes.filter(|(key, _)| key.kind == NoteKind::LateStart && key.topic == name.topic);
+        let notes = shards.iter().flat_map(|followed| {
+            notes_about(followed.shown().notes(), NoteKind::LateStart, &name.topic)
+        });
         notes
             .filter_map(|(_, note)| note.late_start())
             .map(|start| start.first_offset(name.partition, ids.source, ids.destination))
