@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
-use truemirror_coordinator::{PairRecords, Pairing, Unavailable};
+use truemirror_coordinator::Unavailable;
 use truemirror_domain::groups::GroupKind;
 use truemirror_domain::groups::repairs::{lost_offset, step_towards};
 use truemirror_domain::state_topic::group_records::{
@@ -191,16 +191,22 @@ pub(super) async fn take_over(
 /// `at_source`. The copy of these commits moves them on.
 ///
 /// A group that has not moved with its topic keeps its limits: its offset on the source is the one
-/// that the switch has left there, and is never synced back.
+/// that the switch has left there, and does not show its progress since.
 pub(super) async fn leave_to_copy(
     context: &MirrorContext,
     records: &mut RoundRecords,
     at_source: &OffsetsByGroup,
 ) -> Result<(), Unavailable> {
+    if records.awaiting_copy.is_empty() {
+        return Ok(());
+    }
+
     let pairing = context.states.pairing(&context.mirror);
+    let pair = pairing
+        .as_deref()
+        .and_then(|pairing| pairing.records().migrating_pair());
     let is_synced = |group: &Arc<str>, name: &TopicPartition, offset: i64| {
-        let pair = pairing.as_deref().map(Pairing::records);
-        pair.and_then(PairRecords::migrating_pair)
+        pair.as_ref()
             .is_none_or(|pair| !pair.has_copied(group, name, offset))
     };
 
