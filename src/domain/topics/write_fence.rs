@@ -65,10 +65,12 @@ impl FenceState {
     }
 }
 
-/// The principals that a cluster's ACLs allow to write to a topic, without truemirror's own.
+/// The principals that a cluster's ACLs allow to write to a topic.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Writers {
-    /// The named principals. Leaves out a principal that an administrator has denied already.
+    /// The principals of truemirror, which no fence may deny.
+    pub own: Vec<Arc<str>>,
+    /// The other named principals. Leaves out a principal that an administrator has denied already.
     pub named: Vec<Arc<str>>,
     /// An ACL allows all users to write. No DENY keeps them out and lets truemirror in.
     pub has_wildcard: bool,
@@ -117,7 +119,7 @@ impl ClusterAcls {
         })
     }
 
-    /// The other writers of a topic. Processes can have different principals, and brokers can map
+    /// The writers of a topic. Processes can have different principals, and brokers can map
     /// names. So besides `configured`, a principal counts as truemirror's if it may write the state
     /// topic and control records, and an ACL grants it such a right by name. `None` if truemirror
     /// may be among the writers, and nothing tells it from them.
@@ -145,16 +147,18 @@ impl ClusterAcls {
                     .iter()
                     .all(|right| right.is_everybody || has_by_name(right))
         };
-        let (own_principals, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(is_own);
+        let (mut own, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(is_own);
         // An ACL that exists already is not recorded as ours, so a stop does not remove it.
         others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
 
-        let is_recognised = is_named || !own_principals.is_empty();
+        let is_recognised = is_named || !own.is_empty();
         let may_be_anybody = own_rights.iter().all(|right| right.is_everybody);
         if !is_recognised && may_be_anybody && !others.is_empty() {
             return None;
         }
+        own.extend(configured.map(Arc::from));
         Some(Writers {
+            own,
             named: others,
             has_wildcard,
         })
@@ -271,12 +275,12 @@ mod tests {
             let configured = format!("User:{configured}");
             let all = acls(&format!("{ours}, !* write t-1, {more}"));
             let named = named.chars().map(|name| format!("User:{name}").into());
-            let wanted = Writers {
-                named: named.collect(),
-                has_wildcard,
-            };
-            let found = all.writers(&"t-1".into(), "state", Some(&configured));
-            assert_eq!(found, Some(wanted), "{more}");
+            let found = all
+                .writers(&"t-1".into(), "state", Some(&configured))
+                .unwrap();
+            assert_eq!(found.named, Vec::<Arc<str>>::from_iter(named), "{more}");
+            assert_eq!(found.has_wildcard, has_wildcard, "{more}");
+            assert!(found.own.contains(&configured.into()), "{more}");
         }
     }
 

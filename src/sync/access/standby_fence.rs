@@ -179,12 +179,31 @@ impl StandbyFence {
         let mut changes = Vec::new();
         let mut removed = Vec::new();
         let mut unprotected = Vec::new();
+        let mut against_truemirror = Vec::new();
         for (name, record) in records {
-            let (mut denied, gone): (Vec<_>, Vec<_>) = record
+            let writers = acls.writers(
+                &name,
+                &self.pairing.names.state_topic,
+                own_principal.as_deref(),
+            );
+            let (mut denied, mut gone): (Vec<_>, Vec<_>) = record
                 .write_fences
                 .denied
                 .into_iter()
                 .partition(|principal| exists(&denial(&name, principal)));
+
+            // A new principal of truemirror looks like an application until it has all permissions.
+            let is_own = |principal: &mut Arc<str>| {
+                writers
+                    .as_ref()
+                    .is_some_and(|writers| writers.own.contains(principal))
+            };
+            let own: Vec<_> = denied
+                .extract_if(.., is_own)
+                .chain(gone.extract_if(.., is_own))
+                .collect();
+            against_truemirror.extend(own.iter().map(|principal| denial(&name, principal)));
+
             // An ACL that an interrupted check has only recorded was not removed by anybody.
             let was_removed =
                 |principal| !self.sets_fences || self.applied.contains(&denial(&name, principal));
@@ -193,11 +212,6 @@ impl StandbyFence {
             }
 
             if let Some(standby) = standbys.get(&name) {
-                let writers = acls.writers(
-                    &name,
-                    &self.pairing.names.state_topic,
-                    own_principal.as_deref(),
-                );
                 if writers.as_ref().is_none_or(|writers| writers.has_wildcard) {
                     unprotected.push(Arc::clone(&name));
                 }
@@ -206,8 +220,14 @@ impl StandbyFence {
                 denied.dedup();
                 changes.push((name, FenceChange::Deny(*standby, denied)));
             } else {
-                changes.push((name, FenceChange::Removed(gone)));
+                changes.push((name, FenceChange::Removed([gone, own].concat())));
             }
+        }
+
+        // The ACLs go before their records, so that none stays behind without a record.
+        if !against_truemirror.is_empty() {
+            denials.remove(&against_truemirror).await?;
+            info!(%mirror, acls = against_truemirror.len(), "removed truemirror's own principal from the write fence");
         }
 
         if !removed.is_empty() {
