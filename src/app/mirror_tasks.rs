@@ -431,6 +431,7 @@ impl MirrorBuilder<'_> {
             replication_factor: mirror.topics.replication_factor,
             on_divergence: mirror.policy.on_divergence,
             rescue: mirror.policy.rescue,
+            keep_deleted: mirror.policy.keep_deleted,
             prefix_limit: mirror.fill.longest_prefix(),
             state_topic: self.config.state.topic.as_str().into(),
             fingerprint: mirror.fingerprint(),

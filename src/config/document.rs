@@ -458,6 +458,17 @@ impl<'d> Section<'d> {
         duration.unwrap_or(default)
     }
 
+    /// How long records are kept; `None` if the setting is absent. No timer waits for this time, so
+    /// it can be longer than other durations.
+    pub(super) fn retention(&self, key: &'static str) -> Option<Duration> {
+        const ALLOWED: &str = "a duration in quotes from \"1s\" to \"3650days\", such as \"7d\"";
+        const TEN_YEARS: Duration = Duration::from_hours(3_650 * 24);
+        self.parsed(key, KeyType::Duration, ALLOWED, |value| {
+            let duration = humantime::parse_duration(value.as_str()?).ok()?;
+            within(duration, Duration::from_secs(1)..=TEN_YEARS)
+        })
+    }
+
     /// A number of bytes from 1 to 2 GiB - 1 (what a Kafka request can carry), or `default`. Text
     /// with a unit, or a bare number.
     pub(super) fn size(&self, key: &'static str, default: i32) -> i32 {

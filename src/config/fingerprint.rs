@@ -54,6 +54,10 @@ impl Checksum {
         self.add("prefix", (!prefix.is_empty()).then(|| prefix.text()));
         self.add("start", start);
         self.add("fence_standby", mirror.policy.fence_standby.then_some(true));
+        self.add(
+            "keep_deleted",
+            mirror.policy.keep_deleted.map(|time| time.as_nanos()),
+        );
         self.add("ignore_principals", mirror.acls.ignore_principals.texts());
         self.add("groups.max_wait", max_wait);
     }

@@ -602,6 +602,7 @@ fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
             ],
         ),
         rescue: section.flag("rescue", true),
+        keep_deleted: section.retention("keep_deleted"),
     };
 
     if policy.on_divergence == OnDivergence::Truncate && destination.takeover.is_none() {

@@ -458,6 +458,8 @@ pub struct Policy {
     pub rescue: bool,
     /// Denies writes to the standby topics of a pair.
     pub fence_standby: bool,
+    /// How long the standby keeps the records of a deleted topic; `None` for indefinitely.
+    pub keep_deleted: Option<Duration>,
 }
 
 /// The acknowledgement that Produce asks for.

@@ -9,6 +9,7 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::QuotaValue;
 use truemirror_domain::shard::{
     Command, EpochChange, FenceChange, Refusal, Selected, StopFacts, StopOptions, SwitchRefusal,
+    UnmirroredChange,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::Beginning;
@@ -28,6 +29,7 @@ use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::stop::StopResult;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use truemirror_domain::state_topic::unmirrored::{KeptCopy, Unmirrored};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_domain::topics::restoration::RecordedConfigs;
@@ -457,6 +459,44 @@ decisions! {
         for topic in &topics {
             draft.wind_down(mirror, topic);
         }
+    }
+
+    /// See `Draft::resume_finished`. Returns the resumed topics.
+    #[doc(hidden)]
+    fn resume_finished(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> Vec<Arc<str>> {
+        topics.into_iter().filter(|topic| draft.resume_finished(mirror, topic)).collect()
+    }
+
+    /// See `Draft::follow_resumption`.
+    #[doc(hidden)]
+    fn follow_resumptions(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in &topics {
+            draft.follow_resumption(mirror, topic);
+        }
+    }
+
+    /// See `Draft::take_left_fence`.
+    #[doc(hidden)]
+    fn take_left_fences(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in &topics {
+            draft.take_left_fence(mirror, topic);
+        }
+    }
+
+    /// See `Draft::change_unmirrored`.
+    #[doc(hidden)]
+    fn change_unmirrored(draft, mirror: &Arc<str>, changes: Vec<UnmirroredChange>) -> () {
+        for change in changes {
+            draft.change_unmirrored(mirror, change);
+        }
+    }
+
+    /// See `Draft::note_kept_copy`.
+    #[doc(hidden)]
+    fn note_kept_copy(
+        draft, mirror: &Arc<str>, topic: Arc<str>, note: Unmirrored, kept: KeptCopy
+    ) -> bool {
+        draft.note_kept_copy(mirror, &topic, &note, kept)
     }
 
     /// See `Draft::note_beginning`.

@@ -59,6 +59,7 @@ mod switches;
 mod tail;
 mod topic;
 mod turns;
+mod unmirrored;
 mod upstream;
 mod writable;
 mod write_fence;

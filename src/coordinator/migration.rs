@@ -1,14 +1,16 @@
 //! Reads the records that say how far a migration is. Must not write.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupValue, commits_key};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateValue};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
@@ -37,7 +39,15 @@ impl ReadModel {
         for (topic, side) in sides {
             by_side[side].insert(topic);
         }
-        ActiveTopics::new(by_side, self.finished(mirror).topics)
+
+        // The applications of a deselected topic stay on the source.
+        let deselected = self
+            .unmirrored_for(mirror, UnmirroredCause::Deselected)
+            .into_iter();
+        let mut unmirrored: BTreeMap<_, _> =
+            deselected.map(|topic| (topic, Side::Source)).collect();
+        unmirrored.extend(self.finished(mirror).topics);
+        ActiveTopics::new(by_side, unmirrored)
     }
 
     #[doc(hidden)]
@@ -60,7 +70,7 @@ impl ReadModel {
             self.partition(&MirrorPartition::new(mirror, topic, 0))
                 .is_some()
         };
-        let recorded = self.pick_topics(mirror, |_| Some(())).into_keys();
+        let recorded = self.pick_all_topics(mirror, |_| Some(())).into_keys();
         recorded
             .filter(|topic| finished.has(topic))
             .chain(finished.topics.keys().filter(has_states).cloned())
@@ -119,11 +129,24 @@ pub struct MigratingPair<'p> {
 }
 
 impl<'p> PairRecords<'p> {
-    /// The topics that the other site has finished, with the sides of this mirror.
+    /// The topics that the other site has finished, with the sides of this mirror. Leaves out those
+    /// that this site has resumed since.
     pub fn finished_by_pair(self) -> Finished {
-        let pair = &self.names.pair;
-        self.there
+        let Names { mirror, pair, .. } = self.names;
+        let mut finished = self
+            .there
             .map(|states| states.finished(pair).reversed())
+            .unwrap_or_default();
+        for resumed in self.here.noted_topics(NoteKind::Resumed, mirror) {
+            finished.topics.remove(&resumed);
+        }
+        finished
+    }
+
+    /// The topics of the other site's mirror that have a note of this kind.
+    pub fn noted_by_pair(self, kind: NoteKind) -> BTreeSet<Arc<str>> {
+        self.there
+            .map(|states| states.noted_topics(kind, &self.names.pair))
             .unwrap_or_default()
     }
 

@@ -21,10 +21,11 @@ use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
 use truemirror_domain::state_topic::late_start::LateStart;
-use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about};
+use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about, notes_of};
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
 use truemirror_domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
@@ -339,10 +340,11 @@ impl ReadModel {
         value_of: fn(&Note) -> Option<&T>,
     ) -> BTreeMap<Arc<str>, T> {
         let shards = self.read();
-        let notes = shards.iter().flat_map(|followed| followed.shown().notes());
+        let notes = shards
+            .iter()
+            .flat_map(|followed| notes_of(followed.shown().notes(), kind, mirror));
         notes
-            .filter(|(key, _)| key.kind == kind && key.mirror == *mirror)
-            .filter_map(|(key, note)| Some((Arc::clone(&key.topic), value_of(note)?.clone())))
+            .filter_map(|(topic, note)| Some((Arc::clone(topic), value_of(note)?.clone())))
             .collect()
     }
 
@@ -605,15 +607,63 @@ impl ReadModel {
         mirrors.into_keys().collect()
     }
 
-    /// All recorded topics of a mirror.
+    /// The notes about the topics that are no longer mirrored.
+    #[doc(hidden)]
+    pub fn unmirrored(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Unmirrored> {
+        self.note_values(NoteKind::Unmirrored, mirror, Note::unmirrored)
+    }
+
+    /// The topics that are no longer mirrored for this cause.
+    #[doc(hidden)]
+    pub fn unmirrored_for(&self, mirror: &Arc<str>, cause: UnmirroredCause) -> BTreeSet<Arc<str>> {
+        let notes = self.unmirrored(mirror).into_iter();
+        notes
+            .filter(|(_, note)| note.cause == cause)
+            .map(|(topic, _)| topic)
+            .collect()
+    }
+
+    /// The deleted, recreated and deselected topics. The listings of a mirror's topics and
+    /// partitions leave them out.
+    #[doc(hidden)]
+    pub fn hidden_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        let notes = self.unmirrored(mirror).into_iter();
+        notes
+            .filter(|(_, note)| note.hides_records())
+            .map(|(topic, _)| topic)
+            .collect()
+    }
+
+    /// The recorded topics of a mirror, without those that are no longer mirrored.
     pub fn topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         self.pick_topics(mirror, |topic| Some(topic.clone()))
+    }
+
+    /// Like [`Self::topics`], with the [hidden topics](Self::hidden_topics). Their copies still
+    /// have config overrides and ACLs.
+    #[doc(hidden)]
+    pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+        self.pick_all_topics(mirror, |topic| Some(topic.clone()))
     }
 
     /// A part of each topic record that has it. A copy of all records is too slow for a job that
     /// runs after each change.
     #[doc(hidden)]
     pub fn pick_topics<T>(
+        &self,
+        mirror: &Arc<str>,
+        pick: Pick<TopicValue, T>,
+    ) -> BTreeMap<Arc<str>, T> {
+        let mut topics = self.pick_all_topics(mirror, pick);
+        for hidden in self.hidden_topics(mirror) {
+            topics.remove(&hidden);
+        }
+        topics
+    }
+
+    /// Like [`Self::pick_topics`], for [all topics](Self::all_topics).
+    #[doc(hidden)]
+    pub fn pick_all_topics<T>(
         &self,
         mirror: &Arc<str>,
         pick: Pick<TopicValue, T>,
@@ -644,11 +694,9 @@ impl ReadModel {
             .active_on(Side::Destination)
             .next()
             .is_some();
-        let shards = self.read();
-        let mut stopped = shards
-            .iter()
-            .flat_map(|followed| followed.shown().topics_of(mirror))
-            .map(|(_, topic)| topic.desired == DesiredState::Stopped);
+        let mut stopped = self
+            .pick_topics(mirror, |topic| Some(topic.desired == DesiredState::Stopped))
+            .into_values();
         stopped.next().unwrap_or(has_finished_here) && stopped.all(|is_stopped| is_stopped)
     }
 
@@ -819,7 +867,7 @@ impl ReadModel {
         filled
     }
 
-    /// Every partition of a mirror that has a state.
+    /// Every partition that has a state, of the [topics](Self::topics) of a mirror.
     pub fn partitions_of(&self, mirror: &Arc<str>) -> BTreeMap<MirrorPartition, PartitionValue> {
         self.pick_partitions(mirror, |value| Some(value.clone()))
     }
@@ -831,11 +879,13 @@ impl ReadModel {
         mirror: &Arc<str>,
         pick: Pick<PartitionValue, T>,
     ) -> BTreeMap<MirrorPartition, T> {
+        let hidden = self.hidden_topics(mirror);
         let shards = self.read();
         let states = shards
             .iter()
             .flat_map(|followed| followed.shown().partitions_of(mirror));
         states
+            .filter(|(key, _)| !hidden.contains(&key.partition.topic))
             .filter_map(|(key, value)| pick(value).map(|part| (key.clone(), part)))
             .collect()
     }

@@ -17,7 +17,7 @@ pub struct PairRecords<'p> {
     pub names: &'p Names,
     pub link: Link,
     /// The state topic of the destination.
-    here: &'p ReadModel,
+    pub(super) here: &'p ReadModel,
     /// The state topic of the source, if its records of the pair count.
     pub there: Option<&'p ReadModel>,
 }

@@ -1,6 +1,7 @@
 //! Takes snapshots of both sites for a mirror that has a pair, and has the planner decide by them.
 //! Must not write: `turns` does.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
-use truemirror_config::{Config, Mirror};
+use truemirror_config::{Config, Mirror, OnUnselected};
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::planner::{Plan, WaitCause, plan};
@@ -48,6 +49,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub struct Pairing {
     pub names: Names,
     selector: TopicSelector,
+    on_unselected: OnUnselected,
     /// The state topic of the destination.
     here: ReadModel,
     /// The state topic of the source.
@@ -98,6 +100,7 @@ impl Pairing {
                 is_one_file: config.other_site.is_some(),
             },
             selector: TopicSelector::new(&mirror.name, &mirror.topics.filter).with_states(here),
+            on_unselected: mirror.topics.on_unselected,
             here: here.clone(),
             upstream: upstream.clone(),
             source: clusters.source.clone(),
@@ -118,6 +121,7 @@ impl Pairing {
         Self {
             names: self.names.reversed(),
             selector: self.selector.clone(),
+            on_unselected: self.on_unselected,
             here: self.records().there.cloned().unwrap_or_default(),
             upstream,
             source: self.destination.clone(),
@@ -183,8 +187,11 @@ impl Pairing {
     /// Returns the released copies.
     async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
         let mirror = &self.names.mirror;
+        let recorded = self.here.pick_topics(mirror, |_| Some(()));
+        self.held().retain(|name| recorded.contains_key(name));
+
         let mut unseen = BTreeMap::new();
-        for name in self.here.pick_topics(mirror, |_| Some(())).into_keys() {
+        for name in recorded.into_keys() {
             if !self.held().contains(&name)
                 && let Some(record) = self.here.held_copy(mirror, &name)
             {
@@ -283,6 +290,17 @@ impl Pairing {
         }
         names.extend(finished.topics.keys().cloned());
 
+        // This compiles the other site's patterns, and hardly any snapshot needs them.
+        let their_filter = LazyCell::new(|| self.records().recorded_filter(pair));
+        let is_deselected = |name: &Arc<str>| {
+            self.on_unselected == OnUnselected::Keep
+                && !listings.selected.contains(name)
+                && !self.selector.filter().matches(name)
+                && their_filter
+                    .as_ref()
+                    .is_some_and(|filter| !filter.matches(name))
+        };
+
         let chosen = self.here.noted_topics(NoteKind::Chosen, mirror);
         let with_permit = self.here.noted_topics(NoteKind::RepairAllowed, mirror);
         let mut topics = BTreeMap::new();
@@ -302,6 +320,7 @@ impl Pairing {
                 is_chosen: chosen.contains(&name),
                 has_permit: with_permit.contains(&name),
                 finished_on: finished.topics.get(&name).copied(),
+                is_deselected: is_deselected(&name),
             };
             topics.insert(name, facts);
         }
@@ -379,10 +398,12 @@ impl Pairing {
 
     /// By topic: the id of the write fence that a switch of the pair has left at the destination.
     pub fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
-        let theirs = self.records().their_topics().into_iter();
-        theirs
-            .filter_map(|(name, record)| Some((name, record.write_fences.at_source?)))
-            .collect()
+        let there = self.records().there;
+        there
+            .map(|there| {
+                there.pick_all_topics(&self.names.pair, |record| record.write_fences.at_source)
+            })
+            .unwrap_or_default()
     }
 
     /// The facts by which a pair copies ACLs. The active side also decides while the other mirror
@@ -541,6 +562,8 @@ struct SiteRecords<'m> {
     topics: BTreeMap<Arc<str>, TopicValue>,
     commands: BTreeMap<Scope, Commands>,
     ended: BTreeSet<Arc<str>>,
+    unmirrored: BTreeSet<Arc<str>>,
+    revived: BTreeSet<Arc<str>>,
     /// The last switch, if it has stopped its topics.
     switch: Option<Arc<SwitchValue>>,
 }
@@ -549,13 +572,15 @@ impl<'m> SiteRecords<'m> {
     fn of(model: &'m ReadModel, mirror: &'m Arc<str>) -> Self {
         // The record of a command is written before the stop of its topic. In this order, no stop
         // is read without its command.
-        let topics = model.topics(mirror);
+        let topics = model.all_topics(mirror);
         Self {
             model,
             mirror,
             topics,
             commands: model.commands(mirror),
             ended: model.noted_topics(NoteKind::Ended, mirror),
+            unmirrored: model.hidden_topics(mirror),
+            revived: model.noted_topics(NoteKind::Revived, mirror),
             switch: model.switch(mirror).filter(|switch| {
                 matches!(
                     switch.step,
@@ -611,6 +636,8 @@ impl<'m> SiteRecords<'m> {
             record: self.topics.remove(name),
             commands: self.commands.remove(&Scope::Topic(Arc::clone(name))),
             is_ended: self.ended.contains(name),
+            is_unmirrored: self.unmirrored.contains(name),
+            is_revived: self.revived.contains(name),
             has_partitions: self.model.partition(&first_partition).is_some(),
             turn_in_history: self
                 .model

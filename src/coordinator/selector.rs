@@ -1,9 +1,11 @@
 //! Gathers the facts by which a mirror selects its topics. Must not judge them:
 //! `domain::topics::selection` does.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_config::TopicFilter;
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::topics::selection::{Candidate, TopicOrigin, TopicSelection, select};
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
 
@@ -103,6 +105,14 @@ impl TopicSelector {
 
     pub fn selects_name(&self, name: &str) -> bool {
         self.selection_of_name(name).is_selected()
+    }
+
+    /// The topics that are selected again, although the `states` still have them as deselected.
+    pub fn reselected(&self, states: &ReadModel) -> BTreeSet<Arc<str>> {
+        let mut topics =
+            states.unmirrored_for(&Arc::from(&*self.mirror), UnmirroredCause::Deselected);
+        topics.retain(|topic| self.selects_name(topic));
+        topics
     }
 
     /// The selected topics of a listing of all topics of the `source`.

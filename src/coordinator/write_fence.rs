@@ -19,7 +19,7 @@ impl ReadModel {
     pub fn topics_of_all(&self) -> Vec<(Arc<str>, TopicValue)> {
         let mirrors = self.mirrors().into_keys();
         mirrors
-            .flat_map(|mirror| self.topics(&mirror))
+            .flat_map(|mirror| self.all_topics(&mirror))
             .map(|(name, record)| (self.prefix.copy(&name), record))
             .collect()
     }

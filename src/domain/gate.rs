@@ -4,8 +4,9 @@
 //! that the other cluster does not have, and then lets the act pass, has these records rescued
 //! first, or keeps them. A number that is unknown counts as records.
 //!
-//! Two kinds of records may go without a rescue: those below a log start that the active cluster
-//! has advanced while it was active, and those that `rescue = false` gives up.
+//! Three kinds of records may go without a rescue: those below a log start that the active cluster
+//! has advanced while it was active, those of a deleted topic once `keep_deleted` has passed, and
+//! those that `rescue = false` gives up.
 
 use std::ops::Range;
 
@@ -41,6 +42,13 @@ pub enum Destruction {
         limit: i64,
         /// The lowest limit under which the topic keeps the records that its original would keep.
         needed: i64,
+    },
+    /// truemirror deletes its last copy of the records of a deleted topic.
+    Expiry {
+        /// An upper bound of the records that the active cluster never had; `None` if it is unknown.
+        own_records: Option<u64>,
+        expires_ms: i64,
+        now_ms: i64,
     },
     /// An operator is told to delete a topic.
     AdvisedDeletion {
@@ -92,6 +100,11 @@ impl Destruction {
                 checked_end,
             } => new_start <= checked_end,
             Self::SizeLimit { limit, needed } => limit >= needed,
+            Self::Expiry {
+                own_records,
+                expires_ms,
+                now_ms,
+            } => matches!(own_records, Some(0)) && now_ms >= expires_ms,
             Self::AdvisedDeletion { own_records } => matches!(own_records, Some(0)),
         };
 

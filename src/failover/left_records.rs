@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::stop_result::SourceTail;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::stop::{Ending, StopNote, StoppedPartition};
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::TopicPartition;
@@ -18,6 +19,7 @@ use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_readiness::loss::{READ_AT_ONCE, TailRead};
 use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_wire::error_code::ErrorCode;
 
 use crate::forecast::count_missing;
 
@@ -62,11 +64,20 @@ impl LeftRecords<'_> {
         }
 
         // A topic with an error has no partitions in the listing.
+        let revived = model.noted_topics(NoteKind::Revived, &context.mirror);
         for (name, partition) in stopped.iter_mut() {
             let listed = listing.topics.get(&name.topic);
-            if listed.is_some_and(|listed| listed.partitions.is_empty()) {
-                *partition = partition.with_unread_tail();
-            }
+            let Some(listed) = listed.filter(|listed| listed.partitions.is_empty()) else {
+                continue;
+            };
+
+            let is_deleted = listed.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                && revived.contains(&name.topic);
+            *partition = if is_deleted {
+                partition.without_original()
+            } else {
+                partition.with_unread_tail()
+            };
         }
 
         self.count_behind_copies(copied, listing, stopped).await;

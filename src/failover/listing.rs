@@ -94,7 +94,9 @@ impl Lister {
 
         let mut partition_counts = BTreeMap::new();
         for (name, topic) in &source.topics {
-            if topic.partitions.is_empty() || states.model().is_finished(mirror, name) {
+            if topic.partitions.is_empty()
+                || states.model().unmirrored_cause(mirror, name).is_some()
+            {
                 continue;
             }
             let claims = self.claims(name);

@@ -1,19 +1,25 @@
 //! Finds out which records a mirror would remove at the destination after `start`, `resume` or
 //! `recover`. Must not change a cluster, nor compare logs itself: `truemirror_removal` does.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join;
 use futures::{StreamExt, stream};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use truemirror_coordinator::{Earlier, ReadModel};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_inventory::Listed;
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata, Topics};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::current_offsets;
 use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_takeover::Takeover;
@@ -28,6 +34,9 @@ const SHARE_OF_COMPARISON: f64 = 0.8;
 
 /// How long to wait for the source's state topic. Without it, whole logs are compared.
 const SOURCE_STATES_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time limit for the offsets of the old copy of a recreated topic.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Previews the removals of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -49,28 +58,95 @@ struct Clusters {
 impl Previews {
     #[truemirror_host::boxed]
     pub async fn answer(&self, query: &RemovalQuery) -> MirrorRemovals {
-        let may_remove = self.settings.on_divergence != OnDivergence::Fail;
+        let repairs = self.settings.on_divergence != OnDivergence::Fail;
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
 
+        // Only `recover` approves the replacement of an old copy.
+        let mut recreated = model.unmirrored_for(mirror, UnmirroredCause::Recreated);
         let mut names = query.topic_names.clone();
+        let old_copies: Vec<_> = names
+            .extract_if(.., |name| recreated.contains(name))
+            .collect();
+        if query.starts {
+            recreated.clear();
+        }
+
         names.retain(|name| {
             let record = model.topic(mirror, name).unwrap_or_default();
             // No mirror copies a rescue topic: `recover` only acknowledges its task.
             !is_rescue_topic(name) && (query.starts || record.desired == DesiredState::Mirroring)
         });
 
-        let topics = if may_remove && !names.is_empty() {
+        let mut topics = if repairs && !names.is_empty() {
             let time_limit = Duration::from_millis(query.timeout_ms.try_into().unwrap_or(0));
             self.preview_topics(names, time_limit).await
         } else {
             Vec::new()
         };
+        for name in old_copies
+            .into_iter()
+            .filter(|name| recreated.contains(name))
+        {
+            topics.push(self.preview_old_copy(name).await);
+        }
+
         MirrorRemovals {
             mirror_name: Arc::clone(mirror),
-            may_remove,
+            may_remove: repairs || !recreated.is_empty(),
             rescue: self.settings.rescue,
             topics,
+        }
+    }
+
+    /// The source has deleted the original, so every record counts.
+    async fn preview_old_copy(&self, topic_name: Arc<str>) -> TopicRemoval {
+        let destination = &self.context.destination;
+        let topics = from_ref(&topic_name);
+        let reading = try_join(
+            current_offsets(destination, topics, OffsetKind::LogStart),
+            current_offsets(destination, topics, OffsetKind::LogEnd),
+        );
+        let offsets = timeout(OFFSETS_TIMEOUT, Box::pin(reading))
+            .await
+            .ok()
+            .and_then(Result::ok);
+
+        let records = offsets.and_then(|(starts, ends)| {
+            let sum = |offsets: &LogOffsets| {
+                offsets
+                    .offsets
+                    .values()
+                    .copied()
+                    .fold(0, i64::saturating_add)
+            };
+            Some(
+                sum(ends.get(&topic_name)?)
+                    .saturating_sub(sum(starts.get(&topic_name)?))
+                    .max(0),
+            )
+        });
+        let Some(records) = records else {
+            return TopicRemoval {
+                reason: format!(
+                    "{} did not report the offsets of the topic",
+                    destination.name()
+                )
+                .into(),
+                topic_name,
+                ..TopicRemoval::default()
+            };
+        };
+
+        TopicRemoval {
+            topic_name,
+            reason: "the topic was deleted and recreated on the source; the consumer offsets of \
+                     the old topic are deleted with it"
+                .into(),
+            records,
+            is_exact: records == 0,
+            only_at_destination: records,
+            ..TopicRemoval::default()
         }
     }
 

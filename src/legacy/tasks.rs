@@ -161,6 +161,7 @@ pub async fn run_topics(
         replication_factor: options.replication_factor,
         on_divergence: options.on_divergence,
         rescue: options.rescue,
+        keep_deleted: None,
         prefix_limit: options.prefix_limit,
         state_topic: options.state_topic,
         fingerprint: options.fingerprint,

@@ -55,7 +55,7 @@ impl StateReader {
             return;
         }
 
-        let topics = model.topics(&cx.name);
+        let topics = model.all_topics(&cx.name);
         // At these steps the source is quiet, so a partition records the mirror's turn once.
         let switch = model
             .switch(&cx.name)

@@ -89,8 +89,9 @@ impl SwitchVerdict {
         // A switch waits for all records, so no commit is ahead of them afterwards.
         findings.retain(|finding| !finding.is(Code::CommitsAhead));
 
-        // No switch changes these ACLs, and `status` lists them.
-        findings.retain(|finding| !finding.is(Code::AclsKept));
+        // No switch changes these ACLs and copies, and `status` lists them.
+        findings
+            .retain(|finding| !finding.is(Code::AclsKept) && !finding.is(Code::NoLongerMirrored));
 
         // The operator may have fixed the cause since the last attempt.
         for finding in findings

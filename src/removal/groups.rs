@@ -55,6 +55,10 @@ impl ClusterCommits {
         Ok(commits)
     }
 
+    pub fn of_topic(&self, topic: &str) -> GroupPositions {
+        self.by_topic.get(topic).cloned().unwrap_or_default()
+    }
+
     pub fn offset(&self, group: &str, topic: &str, partition: i32) -> Option<i64> {
         let offsets = self.by_topic.get(topic)?.get(group)?;
         offsets.get(&partition).copied()

@@ -158,6 +158,8 @@ pub struct Rescue {
     write_cluster: Option<Cluster>,
     /// The id of the rescue topic, once it exists.
     rescue_topic_id: OnceCell<TopicId>,
+    /// False if the source has deleted the topic, so that it has none of the records.
+    has_original: bool,
 }
 
 impl Rescue {
@@ -174,12 +176,23 @@ impl Rescue {
         })
     }
 
+    /// Saves records without a look at the source, which has deleted the topic.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn without_original(self) -> Self {
+        Self {
+            has_original: false,
+            ..self
+        }
+    }
+
     /// A rescue that counts its records and writes nothing.
     #[doc(hidden)]
     pub fn counting(parts: RescueParts) -> Self {
         Self {
             write_cluster: None,
             rescue_topic_id: OnceCell::new(),
+            has_original: true,
             parts,
         }
     }
@@ -198,7 +211,7 @@ impl Rescue {
         for _ in 0..MOST_PASSES {
             let saves = stream::iter(0..self.parts.partitions).map(async |index| {
                 let partition = TopicPartition::new(&self.parts.topic, index);
-                let bounds = self.parts.read_bounds(&partition).await?;
+                let bounds = self.read_bounds(&partition).await?;
                 let from = saved_ends.get(&index).or_else(|| differs_at.get(&index));
                 let from = from.copied().unwrap_or(bounds.destination_start);
                 let records = self
@@ -254,7 +267,7 @@ impl Rescue {
         pick: Picker<'_>,
     ) -> Result<u64, RescueError> {
         let partition = TopicPartition::new(&self.parts.topic, index);
-        let bounds = self.parts.read_bounds(&partition).await?;
+        let bounds = self.read_bounds(&partition).await?;
         self.save(&partition, &bounds, from, pick).await
     }
 

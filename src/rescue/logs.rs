@@ -8,7 +8,7 @@ use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart}
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::log::Log;
 
-use super::{RescueError, RescueParts};
+use super::{Rescue, RescueError, RescueParts};
 
 /// The starts and ends of both logs of a partition. Ends are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,24 +31,36 @@ impl RescueParts {
         };
         log.with_timeout(self.request_timeout)
     }
+}
 
+impl Rescue {
     /// Asks both leaders.
     pub(super) async fn read_bounds(
         &self,
         partition: &TopicPartition,
     ) -> Result<LogBounds, RescueError> {
-        let timeout = self.request_timeout;
-        let source = LogEnds::new(&self.source, Lane::Compare, timeout, [LogStart, LastStable]);
+        let parts = &self.parts;
+        let timeout = parts.request_timeout;
+        let source = LogEnds::new(
+            &parts.source,
+            Lane::Compare,
+            timeout,
+            [LogStart, LastStable],
+        );
         let kinds = [LogStart, LastStable, HighWatermark];
-        let destination = LogEnds::new(&self.destination, Lane::Compare, timeout, kinds);
+        let destination = LogEnds::new(&parts.destination, Lane::Compare, timeout, kinds);
 
         // In this order, a record that is mirrored meanwhile cannot seem to be missing on the
         // source.
         let at_destination = destination.of(partition).await;
-        let at_source = source.of(partition).await;
+        let at_source = if self.has_original {
+            source.of(partition).await
+        } else {
+            Ok([0, 0])
+        };
         let (Ok(at_source), Ok(at_destination)) = (at_source, at_destination) else {
-            self.source.request_refresh();
-            self.destination.request_refresh();
+            parts.source.request_refresh();
+            parts.destination.request_refresh();
             let partition = partition.clone();
             return Err(RescueError::Ends { partition });
         };

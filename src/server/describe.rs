@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use truemirror_coordinator::LastRounds;
 use truemirror_coordinator::messages::refused;
-use truemirror_domain::reasons::with_command;
+use truemirror_domain::reasons::{Code, Reason, with_command};
 use truemirror_domain::shard::Refusal;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::status::{JobStatus, MirrorStatus, PartitionStatus};
 use truemirror_domain::topics::read_only::LIFTING;
@@ -23,9 +24,10 @@ use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
 
-/// The reason of each partition of a recorded topic that the configuration does not select.
-const UNSELECTED: &str = "mirror.topics does not select the topic, so it is not being mirrored and \
-                          stays read-only; select it again, or stop it";
+/// The reason of a topic whose old copy is still to be replaced.
+const RECREATED: &str = "the topic was deleted and created again on the source, and the \
+                         destination still has the old records";
+const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
 
 /// The reason of a topic that a stop has added.
 const ADDING: &str = "mirroring this new source topic before stopping it";
@@ -130,8 +132,22 @@ impl MirrorService {
         let records = model.topics(&name);
 
         let partitions = self.describe_partitions(&name, status, &records, &last_rounds);
-        let mut partitions_by_topic = self.group_by_topic(&name, partitions, &records);
+        let mut partitions_by_topic = group_by_topic(&name, partitions);
         add_stopping_topics(&mut partitions_by_topic, &records);
+
+        for (topic, note) in model.unmirrored(&name) {
+            match note.cause {
+                UnmirroredCause::Recreated => {
+                    let partition = self.describe_recreated_topic(&name, &topic);
+                    partitions_by_topic.insert(topic, vec![partition]);
+                }
+                UnmirroredCause::Deleted | UnmirroredCause::Deselected => {
+                    partitions_by_topic.remove(&topic);
+                }
+                UnmirroredCause::Finished => {}
+            }
+        }
+
         let topics =
             partitions_by_topic
                 .into_iter()
@@ -190,34 +206,51 @@ impl MirrorService {
         partitions
     }
 
-    /// Also completes the reason of each partition with what only the configuration tells.
-    fn group_by_topic(
+    /// Partition 0, which every topic has, stands for a recreated topic.
+    fn describe_recreated_topic(
         &self,
         mirror: &Arc<str>,
-        partitions: BTreeMap<TopicPartition, DescribedMirrorPartition>,
-        records: &BTreeMap<Arc<str>, TopicValue>,
-    ) -> PartitionsByTopic {
-        let filter = self.configured(mirror).map(|configured| configured.filter);
+        topic: &Arc<str>,
+    ) -> DescribedMirrorPartition {
+        let awaits_operator = self
+            .states
+            .model()
+            .replacement(mirror, topic)
+            .awaits_operator();
+        let reason = Reason::new(Code::SourceTopicRecreated, RECREATED);
+        let (state, reason) = if awaits_operator {
+            let reason = reason
+                .with_remedy(RECREATED_REMEDY)
+                .with_command(mirror, topic);
+            (PartitionState::Failed, reason)
+        } else {
+            (PartitionState::LogTruncation, reason)
+        };
 
-        let mut topics = PartitionsByTopic::new();
-        for (key, mut partition) in partitions {
-            let record = records.get(&key.topic);
-            let is_running = record.is_some_and(|record| record.desired != DesiredState::Stopped);
-            if is_running
-                && filter
-                    .as_ref()
-                    .is_some_and(|filter| !filter.matches(&key.topic))
-            {
-                partition.error_message = Some(UNSELECTED.into());
-            }
-
-            partition.error_message = partition
-                .error_message
-                .map(|reason| with_command(&reason, mirror, &key.topic).into());
-            topics.entry(key.topic).or_default().push(partition);
+        DescribedMirrorPartition {
+            partition_index: 0,
+            state_value: state.name().into(),
+            retry_attempt: if awaits_operator { -1 } else { 0 },
+            error_message: Some(reason_text::encode(&reason).into()),
+            state_epoch: -1,
+            ..DescribedMirrorPartition::default()
         }
-        topics
     }
+}
+
+/// Also completes the commands in the reason of each partition.
+fn group_by_topic(
+    mirror: &str,
+    partitions: BTreeMap<TopicPartition, DescribedMirrorPartition>,
+) -> PartitionsByTopic {
+    let mut topics = PartitionsByTopic::new();
+    for (key, mut partition) in partitions {
+        partition.error_message = partition
+            .error_message
+            .map(|reason| with_command(&reason, mirror, &key.topic).into());
+        topics.entry(key.topic).or_default().push(partition);
+    }
+    topics
 }
 
 /// Shows partition 0, which every topic has, for each topic that a stop still works on and that has

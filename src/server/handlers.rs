@@ -96,9 +96,14 @@ impl Service for MirrorService {
     }
 
     async fn describe_copies(&self, request: DescribeCopiesRequest) -> DescribeCopiesResponse {
-        match &self.sources {
-            Some(sources) => sources.describe_copies(request).await,
-            None => DescribeCopiesResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
+        let Some(sources) = &self.sources else {
+            return DescribeCopiesResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None);
+        };
+
+        let unmirrored_topics = self.states.model().hidden_topics(&request.mirror_name);
+        DescribeCopiesResponse {
+            unmirrored_topics: unmirrored_topics.into_iter().collect(),
+            ..sources.describe_copies(request).await
         }
     }
 

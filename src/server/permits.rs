@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tracing::info;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::permit::{Grantor, Permit};
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse, TopicLogEnds};
 
 use super::call_error::CallError;
@@ -29,7 +30,8 @@ impl MirrorService {
             // A single topic can need approval too, for example after a switch in the other
             // direction.
             let waiting = model.waiting_repairs(mirror);
-            topics.retain(|topic| waiting.contains_key(topic));
+            let recreated = model.unmirrored_for(mirror, UnmirroredCause::Recreated);
+            topics.retain(|topic| waiting.contains_key(topic) || recreated.contains(topic));
         }
 
         let log_ends = self.states.read_log_ends(&topics).await.into_iter();

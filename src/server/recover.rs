@@ -10,6 +10,7 @@ use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_wire::error_code::ErrorCode;
@@ -75,12 +76,20 @@ impl MirrorService {
             }
 
             let is_known = model.topic(&mirror, &name).is_some()
-                || remarks.contains_key(&name)
                 || failed.iter().any(|(key, _)| key.partition.topic == name);
-            let outcome = if is_known {
-                Ok(())
-            } else {
-                Err(Refusal::UnknownTopic.into())
+            let outcome = match model.unmirrored_cause(&mirror, &name) {
+                _ if remarks.contains_key(&name) => Ok(()),
+                // The permit that came with this command approves the replacement of the copy.
+                Some(UnmirroredCause::Recreated) => Ok(()),
+                Some(UnmirroredCause::Deleted | UnmirroredCause::Deselected) => {
+                    Err(CallError::new(
+                        ErrorCode::INVALID_REQUEST,
+                        "the topic is no longer mirrored, so there is nothing to retry; see what \
+                         you can do with its copy: truemirror status",
+                    ))
+                }
+                Some(UnmirroredCause::Finished) | None if is_known => Ok(()),
+                Some(UnmirroredCause::Finished) | None => Err(Refusal::UnknownTopic.into()),
             };
             outcomes.insert(name, outcome);
         }

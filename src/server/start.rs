@@ -43,7 +43,7 @@ impl MirrorService {
         if let Some(pairing) = &pairing {
             topics.extend(self.left_to_pair(pairing));
         }
-        topics.retain(|name| patterns.matches(name));
+        topics.retain(|name| patterns.matches(name) && !model.is_finished(&mirror, name));
         topics.extend(
             request
                 .topics
@@ -63,37 +63,66 @@ impl MirrorService {
 
         let mut results = Vec::new();
         let mut startable = Vec::new();
+        let mut resumed = Vec::new();
         for topic in topics {
-            match self.may_start(&mirror, &topic) {
+            let is_finished = model.is_finished(&mirror, &topic);
+            let mut outcome = self.may_start(&mirror, &topic);
+            if is_finished && outcome.is_ok() && !request.dry_run {
+                outcome = self.resume_finished(&mirror, &topic).await;
+            }
+
+            match outcome {
+                Ok(()) if is_finished && request.dry_run => {
+                    results.push(topic_result(topic, Ok(())))
+                }
+                Ok(()) if is_finished => resumed.push(topic),
                 Ok(()) => startable.push(topic),
                 refused => results.push(topic_result(topic, refused)),
             }
         }
 
+        startable.extend(resumed.iter().cloned());
         if let Some(pairing) = &pairing {
             let started = self
                 .start_paired(pairing, startable, seen_offset(&request), request.dry_run)
                 .await?;
             results.extend(started);
         } else if !startable.is_empty() {
-            results.extend(self.start_unpaired(&request, startable, is_missed).await?);
+            results.extend(
+                self.start_unpaired(&request, startable, &resumed, is_missed)
+                    .await?,
+            );
         }
 
         results.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(results)
     }
 
-    /// Starts topics of a mirror that has no pair.
+    async fn resume_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Result<(), CallError> {
+        let resumed = self
+            .states
+            .resume_finished(mirror, vec![Arc::clone(topic)])
+            .await?;
+        if resumed.is_empty() {
+            let message = "truemirror is still completing the finish of this topic; try again when \
+                           truemirror status no longer reports that";
+            return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
+        }
+        Ok(())
+    }
+
+    /// Starts topics of a mirror that has no pair. The `resumed` ones were finished until now.
     async fn start_unpaired(
         &self,
         request: &StartMirrorTopicsRequest,
         topics: Vec<Arc<str>>,
+        resumed: &[Arc<str>],
         is_missed: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<Vec<MirrorTopicResult>, CallError> {
         let mirror = &request.mirror_name;
 
         let mut left_topics = topics.clone();
-        left_topics.retain(|topic| self.is_given_up(mirror, topic));
+        left_topics.retain(|topic| resumed.contains(topic) || self.is_given_up(mirror, topic));
         left_topics.extend(self.held_back_topics(mirror, &topics).await?);
 
         let mut results = self
@@ -197,7 +226,10 @@ impl MirrorService {
                 "topic {topic} would be a copy of a copy: the source of mirror {mirror} mirrors it \
                  from the destination; use the original there"
             )),
-            Some(TopicSelection::Finished) => Some(Finished::REFUSAL.to_owned()),
+            Some(TopicSelection::Finished) => {
+                let is_whole_mirror = self.states.model().finished(mirror).is_whole_mirror;
+                is_whole_mirror.then(|| Finished::REFUSAL_OF_MIRROR.to_owned())
+            }
             // A process without the mirror in its file cannot know, and the mirror never begins
             // with a topic that it does not select.
             Some(TopicSelection::Selected | TopicSelection::OriginUnknown) | None => None,

@@ -14,6 +14,7 @@ use truemirror_domain::shard::{Command, StopFacts, StopOptions};
 use truemirror_domain::standing::Standing;
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
@@ -60,11 +61,29 @@ impl MirrorService {
             .iter()
             .map(|topic| Arc::clone(&topic.topic_name))
             .collect();
-        let is_requested = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
+
+        // Only its name makes the copy of a deleted or deselected topic active.
+        let mut kept = model.unmirrored(mirror);
+        kept.retain(|_, note| {
+            matches!(
+                note.cause,
+                UnmirroredCause::Deleted | UnmirroredCause::Deselected
+            )
+        });
+        for topic in self
+            .selector(mirror)
+            .iter()
+            .flat_map(|selector| selector.reselected(model))
+        {
+            kept.remove(&topic);
+        }
+        let is_requested = |name: &Arc<str>| {
+            named.contains(name) || (patterns.matches(name) && !kept.contains_key(name))
+        };
 
         // A topic with only a first claim has no copy yet, so it counts as unrecorded. The stop
         // withdraws the claim, and adds the topic if the source has it.
-        let mut records = model.topics(mirror);
+        let mut records = model.all_topics(mirror);
         records.retain(|_, topic| topic.claim != Some(Claim::First));
         let recorded: BTreeSet<_> = records
             .keys()
@@ -143,7 +162,9 @@ impl MirrorService {
             for (name, facts) in pair_topics {
                 let is_promoted =
                     recorded.contains(name) && !facts.destination.has_unrecorded_topic();
-                if facts.is_selected && is_requested(name) && !is_promoted {
+                let is_deleted_here =
+                    facts.source.is_unmirrored && facts.destination.log.id().is_none();
+                if facts.is_selected && is_requested(name) && !is_promoted && !is_deleted_here {
                     unrecorded.entry(Arc::clone(name)).or_default();
                 }
             }

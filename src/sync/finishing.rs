@@ -1,10 +1,14 @@
 //! Carries out `truemirror finish` at one site: records what the other site of a pair has finished,
-//! and winds the finished topics down. Must not change a topic or an ACL.
+//! winds the finished topics down, and follows the resumption of single ones. Must not change a
+//! topic or an ACL.
 
 use std::time::Duration;
 
 use tracing::info;
+use truemirror_coordinator::{Pairing, Unavailable};
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::topics::write_fence::may_take_over;
 
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
@@ -31,6 +35,13 @@ impl Periodic for Finishing<'_> {
         }
 
         let pairing = states.pairing(mirror);
+        if follow_resumptions(self.0, pairing.as_deref())
+            .await
+            .is_err()
+        {
+            return Pause::For(STEP_PAUSE);
+        }
+
         let theirs = pairing
             .as_ref()
             .map(|pairing| pairing.records().finished_by_pair())
@@ -55,4 +66,50 @@ impl Periodic for Finishing<'_> {
         states.wind_down(mirror, due).await.ok();
         Pause::For(STEP_PAUSE)
     }
+}
+
+/// A site that resumes a finished topic keeps a note of that until the other site has withdrawn its
+/// finish too. Otherwise it would adopt that finish again.
+async fn follow_resumptions(
+    context: &MirrorContext,
+    pairing: Option<&Pairing>,
+) -> Result<(), Unavailable> {
+    let MirrorContext { mirror, states, .. } = context;
+    let model = states.model();
+    let own = |kind| model.noted_topics(kind, mirror);
+    let theirs = |kind| {
+        pairing
+            .map(|pairing| pairing.records().noted_by_pair(kind))
+            .unwrap_or_default()
+    };
+
+    let resumed_there = theirs(NoteKind::Resumed);
+    if !resumed_there.is_empty() {
+        let finished_here = &resumed_there & &own(NoteKind::Finished);
+        states
+            .follow_resumptions(mirror, Vec::from_iter(finished_here))
+            .await?;
+    }
+
+    let resumed_here = own(NoteKind::Resumed);
+    if !resumed_here.is_empty() && pairing.is_none_or(|pairing| pairing.link() != Link::Unreadable)
+    {
+        let settled = &resumed_here - &theirs(NoteKind::Finished);
+        states
+            .remove_notes(mirror, Vec::from_iter(settled), NoteKind::Resumed)
+            .await?;
+    }
+
+    let mut fenced = own(NoteKind::LeftFence);
+    fenced.retain(|topic| {
+        model
+            .topic(mirror, topic)
+            .is_some_and(|record| may_take_over(&record))
+    });
+    if !fenced.is_empty() {
+        states
+            .take_left_fences(mirror, Vec::from_iter(fenced))
+            .await?;
+    }
+    Ok(())
 }

@@ -36,4 +36,5 @@ pub mod state_record;
 pub mod stop_record;
 pub mod switch_record;
 mod topic_names;
+pub mod unmirrored_record;
 pub(crate) mod watch_record;

@@ -47,6 +47,9 @@ use crate::rescue_record::EarlyRescueFields;
 use crate::selection_record::SelectionFields;
 use crate::state_record::{self, StateRecordError, decode_fields, encode_fields};
 use crate::stop_record::StopFields;
+use crate::unmirrored_record::{
+    FenceFields, KeptCopyFields, OldRecordsFields, UnmirroredFields, WipedFields,
+};
 
 /// The stored value of a note, by partition.
 type Numbers = BTreeMap<i32, i64>;
@@ -62,7 +65,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 32] = [
+const KINDS: [NoteKind; 39] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -95,6 +98,13 @@ const KINDS: [NoteKind; 32] = [
     NoteKind::FailoverTime,
     NoteKind::EarlyRescue,
     NoteKind::UnreadEndsAccepted,
+    NoteKind::Unmirrored,
+    NoteKind::KeptCopy,
+    NoteKind::OldRecords,
+    NoteKind::Revived,
+    NoteKind::Resumed,
+    NoteKind::SourceWiped,
+    NoteKind::LeftFence,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -131,6 +141,13 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::FailoverTime => 87,
         NoteKind::EarlyRescue => 88,
         NoteKind::UnreadEndsAccepted => 89,
+        NoteKind::Unmirrored => 90,
+        NoteKind::KeptCopy => 91,
+        NoteKind::OldRecords => 92,
+        NoteKind::Revived => 93,
+        NoteKind::Resumed => 94,
+        NoteKind::SourceWiped => 95,
+        NoteKind::LeftFence => 96,
     }
 }
 
@@ -193,6 +210,14 @@ fn encode_value(key: &NoteKey, note: &Note) -> Result<Option<Bytes>, EncodeError
             encode_fields(&MismatchesFields::of(mismatches)).map(Some)
         }
         Note::EarlyRescue(rescue) => encode_fields(&EarlyRescueFields::of(rescue)).map(Some),
+        Note::Unmirrored(note) => encode_fields(&UnmirroredFields::of(note)).map(Some),
+        Note::KeptCopy(copy) => encode_fields(&KeptCopyFields::of(copy)).map(Some),
+        Note::OldRecords(records) => encode_fields(&OldRecordsFields::of(records)).map(Some),
+        Note::LeftFence(fence) => encode_fields(&FenceFields::of(fence)).map(Some),
+        Note::SourceWiped(topics) => encode_fields(&WipedFields {
+            topics: topics.clone(),
+        })
+        .map(Some),
         _ => state_record::encode(&as_type_10(key, pack(note))).map(|(_, value)| value),
     }
 }
@@ -228,6 +253,26 @@ fn decode_value(
             let fields: EarlyRescueFields = decode_fields(type_id, value)?;
             Some(Note::EarlyRescue(fields.into_note()))
         }
+        NoteKind::Unmirrored => {
+            let fields: UnmirroredFields = decode_fields(type_id, value)?;
+            Some(Note::Unmirrored(fields.into_note()))
+        }
+        NoteKind::KeptCopy => {
+            let fields: KeptCopyFields = decode_fields(type_id, value)?;
+            Some(Note::KeptCopy(fields.into_note()))
+        }
+        NoteKind::OldRecords => {
+            let fields: OldRecordsFields = decode_fields(type_id, value)?;
+            Some(Note::OldRecords(fields.into_note()))
+        }
+        NoteKind::LeftFence => {
+            let fields: FenceFields = decode_fields(type_id, value)?;
+            Some(Note::LeftFence(fields.into_fence()))
+        }
+        NoteKind::SourceWiped => {
+            let fields: WipedFields = decode_fields(type_id, value)?;
+            Some(Note::SourceWiped(fields.topics))
+        }
         _ => match state_record::decode(Some(key_of_type_10), Some(value))?.value {
             Some(StateValue::Group(GroupValue::Inherited(numbers))) => unpack(kind, numbers),
             _ => None,
@@ -251,6 +296,11 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::Differences(_)
         | Note::EarlyRescue(_)
         | Note::ConfigMismatches(_)
+        | Note::Unmirrored(_)
+        | Note::KeptCopy(_)
+        | Note::OldRecords(_)
+        | Note::LeftFence(_)
+        | Note::SourceWiped(_)
         | Note::SourceRetention(_) => return None,
         Note::Ended
         | Note::Returned
@@ -260,6 +310,8 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::Switched
         | Note::UnreadEndsAccepted
         | Note::MirrorFinished
+        | Note::Revived
+        | Note::Resumed
         | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) | Note::FailoverOffsets(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
@@ -310,6 +362,11 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         | NoteKind::Differences
         | NoteKind::EarlyRescue
         | NoteKind::ConfigMismatches
+        | NoteKind::Unmirrored
+        | NoteKind::KeptCopy
+        | NoteKind::OldRecords
+        | NoteKind::LeftFence
+        | NoteKind::SourceWiped
         | NoteKind::SourceRetention => return None,
         NoteKind::Ended => Note::Ended,
         NoteKind::Returned => Note::Returned,
@@ -317,6 +374,8 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::Acknowledged => Note::Acknowledged,
         NoteKind::Chosen => Note::Chosen,
         NoteKind::Switched => Note::Switched,
+        NoteKind::Revived => Note::Revived,
+        NoteKind::Resumed => Note::Resumed,
         NoteKind::UnreadEndsAccepted => Note::UnreadEndsAccepted,
         NoteKind::MirrorFinished => Note::MirrorFinished,
         NoteKind::Finished => Note::Finished(match i64::from_be_bytes(take(ONLY_PLACE)) {
@@ -485,6 +544,8 @@ mod tests {
             (Note::Began(Start::Latest), 81, [(0, -1)].into()),
             (Note::Began(Start::Time(5)), 81, [(0, 5)].into()),
             (Note::Chosen, 37, [].into()),
+            (Note::Revived, 93, [].into()),
+            (Note::Resumed, 94, [].into()),
             (Note::UnreadEndsAccepted, 89, [].into()),
             (Note::CommitsAhead, 72, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),
@@ -573,6 +634,7 @@ mod tests {
         }]);
         for (note, type_id) in numbered
             .chain(stops)
+            .chain(crate::unmirrored_record::examples())
             .chain(early_rescues().map(|rescue| (Note::EarlyRescue(rescue), 88)))
             .chain([
                 (selection, 71),

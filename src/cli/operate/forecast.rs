@@ -46,6 +46,8 @@ pub(super) struct Losses<'f> {
     rows: Vec<Row<'f>>,
     /// The topics whose clients may use the source, and that have no row.
     uncounted: Vec<String>,
+    /// The uncounted topics that are no longer mirrored.
+    unmirrored: &'f [String],
     /// Why the source may also have records in topics that nobody can name.
     doubt: Option<String>,
     /// The mirror's `metadata_refresh_interval`, if the source has not listed its topics.
@@ -61,6 +63,8 @@ pub(super) struct Forecast {
     /// `None` if the server has an older version.
     refresh_interval: Option<Duration>,
     observations: Observations,
+    /// The topics that are no longer mirrored, and that the command names.
+    unmirrored: Vec<String>,
 }
 
 /// The facts that a forecast collects.
@@ -97,8 +101,14 @@ pub(super) async fn fetch(
     }
 
     let mirror = find_mirror(&gathered, name)?.clone();
+    let unmirrored = copies.iter().flat_map(|copies| &copies.unmirrored_topics);
+    let unmirrored: Vec<_> = unmirrored
+        .filter(|topic| selection.name_set.contains(*topic))
+        .map(ToString::to_string)
+        .collect();
+
     let mut topics = mirror.topics.iter();
-    if !topics.any(|topic| selection.contains(&topic.topic_name)) {
+    if unmirrored.is_empty() && !topics.any(|topic| selection.contains(&topic.topic_name)) {
         return Err(OperateError::NoTopic {
             mirror: name.to_owned(),
             patterns: selection.quoted_patterns(),
@@ -117,6 +127,7 @@ pub(super) async fn fetch(
         forecast,
         refresh_interval,
         observations,
+        unmirrored,
     })
 }
 
@@ -289,6 +300,7 @@ impl Forecast {
         }
 
         let mut uncounted = verdict.topics.clone();
+        uncounted.extend(self.unmirrored.iter().cloned());
         for row in &rows {
             uncounted.remove(&*row.topic.topic_name);
         }
@@ -302,6 +314,7 @@ impl Forecast {
         Losses {
             unlisted_time,
             uncounted: uncounted.into_iter().collect(),
+            unmirrored: &self.unmirrored,
             doubt: verdict.doubt.clone(),
             rows,
             forecast,
@@ -429,7 +442,18 @@ impl Losses<'_> {
         for row in &self.rows {
             lines.extend(row.open_transactions.iter().flatten().cloned());
         }
+        lines.extend(self.unmirrored.iter().map(|topic| {
+            format!(
+                "{topic} is no longer mirrored, so a failover makes its copy active as it is, \
+                     without any later records from {source}"
+            )
+        }));
         lines
+    }
+
+    /// True if no switch could move all of the topics.
+    pub(super) const fn has_unmirrored_topics(&self) -> bool {
+        !self.unmirrored.is_empty()
     }
 
     /// The forecast, with a final line feed; empty if the command would stop nothing.
@@ -708,6 +732,7 @@ mod tests {
                 ..MirrorForecast::default()
             }),
             refresh_interval: None,
+            unmirrored: Vec::new(),
             observations: Observations::new(),
         };
         let verdict = StopVerdict {
@@ -865,6 +890,7 @@ mod tests {
             mirror: mirror(),
             forecast: Some(forecast()),
             refresh_interval: None,
+            unmirrored: Vec::new(),
             observations: observations(),
         };
         let verdict = StopVerdict {
@@ -890,6 +916,7 @@ mod tests {
             mirror: mirror(),
             forecast: Some(forecast()),
             refresh_interval: None,
+            unmirrored: Vec::new(),
             observations: observations(),
         };
         let selection = Selection::of_or_all(&[]);

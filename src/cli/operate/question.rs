@@ -23,6 +23,8 @@ pub(super) struct Question<'q> {
     pub(super) abandons_source: bool,
     /// A finding other than the contact to the source would refuse a switch of these topics.
     pub(super) is_switch_refused: bool,
+    /// A switch is no alternative for such topics.
+    pub(super) has_unmirrored_topics: bool,
     /// The records that only the source has now.
     pub(super) loss: Loss,
     /// The number of warnings in front of the question, which can have left the screen.
@@ -107,6 +109,7 @@ impl Question<'_> {
     fn alternative(&self) -> Option<String> {
         let source = self.clusters.names().source;
         let advice = match self.contact {
+            _ if self.has_unmirrored_topics => return None,
             SourceContact::Answers if self.is_switch_refused => {
                 return Some(
                     "Switching is currently blocked. To see why, run: truemirror status".to_owned(),

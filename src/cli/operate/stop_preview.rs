@@ -241,6 +241,9 @@ impl<'p> Preview<'p> {
             contact: self.contact(),
             abandons_source: self.flags.abandon_source,
             is_switch_refused: self.verdict.losses.iter().any(Finding::stalls_switch),
+            has_unmirrored_topics: self
+                .losses()
+                .is_some_and(|losses| losses.has_unmirrored_topics()),
             loss,
             warnings: self.verdict.losses.len() + warnings.len(),
         };

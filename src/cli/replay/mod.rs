@@ -217,7 +217,13 @@ async fn add_jobs<'c>(
     let mut states = Vec::new();
     for rescue in &rescue_topics {
         if topics.contains(&(&rescue.topic, rescue.side)) {
-            states.push((rescue, handled(rescue, clusters, &journal).await?));
+            let is_only_one = !rescue_topics
+                .iter()
+                .any(|other| are_of_same_topic(rescue, other));
+            states.push((
+                rescue,
+                handled(rescue, is_only_one, clusters, &journal).await?,
+            ));
         }
     }
 
@@ -234,7 +240,7 @@ async fn add_jobs<'c>(
         let mut unfinished_siblings = Vec::new();
         for (other, state) in states
             .iter()
-            .filter(|(other, _)| are_siblings(rescue, other))
+            .filter(|(other, _)| are_siblings(rescue, other, clusters))
         {
             let replays_it =
                 |job: &Job<'_>| job.replay.is_ok() && job.rescue.place.is_same(&other.place);
@@ -280,6 +286,7 @@ async fn add_jobs<'c>(
 
 async fn handled(
     rescue: &RescueTopic,
+    is_only_one: bool,
     clusters: &Clusters<'_>,
     journal: &Journal,
 ) -> Result<Handled, ReplayError> {
@@ -293,6 +300,8 @@ async fn handled(
             .is_some_and(|early| early.is_redundant())
         {
             Handled::Redundant
+        } else if clusters.has_old_records(rescue) {
+            Handled::OldRecords { is_only_one }
         } else if clusters.is_acknowledged(rescue) {
             Handled::Acknowledged
         } else if journal.has_lost_progress(place, clusters.journal_id(rescue.side.other())) {
@@ -318,8 +327,16 @@ fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy
 
 /// Only rescue topics at the same cluster count. An equal record in a rescue topic at the other
 /// cluster was replayed to its old offset and lost again, so it must be sent once more.
-fn are_siblings(one: &RescueTopic, other: &RescueTopic) -> bool {
+fn are_of_same_topic(one: &RescueTopic, other: &RescueTopic) -> bool {
     one.topic == other.topic && one.side == other.side && !one.place.is_same(&other.place)
+}
+
+/// The offsets in the old records of a recreated topic are unrelated to those of its other rescue
+/// topics.
+fn are_siblings(one: &RescueTopic, other: &RescueTopic, clusters: &Clusters<'_>) -> bool {
+    are_of_same_topic(one, other)
+        && !clusters.has_old_records(one)
+        && !clusters.has_old_records(other)
 }
 
 /// A failure holds back the later rescue topics of its topic, so that the order stays. Other topics

@@ -239,7 +239,7 @@ pub fn allows(rule: &AclRule, operation: Operation) -> bool {
 }
 
 /// A denial implies nothing: a user who is denied Read may still describe the resource.
-fn denies(rule: &AclRule, operation: Operation) -> bool {
+pub fn denies(rule: &AclRule, operation: Operation) -> bool {
     rule.permission == Permission::Deny && [operation, Operation::All].contains(&rule.operation)
 }
 

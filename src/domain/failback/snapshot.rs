@@ -101,6 +101,10 @@ pub struct Site {
     pub stopped_before_deletion: Option<TopicId>,
     /// The last stop of the topic was a planned switch.
     pub was_switched: bool,
+    /// The mirror into this cluster has noted that it no longer mirrors the topic.
+    pub is_unmirrored: bool,
+    /// A failover has made the topic active here after the other cluster had deleted it.
+    pub is_revived: bool,
 }
 
 impl Site {
@@ -155,6 +159,8 @@ pub struct TopicFacts {
     pub has_permit: bool,
     /// The cluster that stays active, if `truemirror finish` has ended the mirroring.
     pub finished_on: Option<Side>,
+    /// Neither site selects the name, and both keep the topics that they deselect.
+    pub is_deselected: bool,
 }
 
 /// The cluster that clients use, as one mirror sees it.
@@ -170,6 +176,15 @@ pub enum Direction {
 }
 
 impl Direction {
+    /// The cluster that is active, if exactly one is.
+    pub const fn side(self) -> Option<Side> {
+        match self {
+            Self::Source => Some(Side::Source),
+            Self::Destination => Some(Side::Destination),
+            Self::Conflict | Self::Open => None,
+        }
+    }
+
     /// The same direction, as the other mirror sees it.
     pub fn reversed(self) -> Self {
         match self {

@@ -83,6 +83,16 @@ impl StoppedPartition {
         }
     }
 
+    /// The same copy, if its original was deleted before the stop, which then leaves nothing behind.
+    pub const fn without_original(self) -> Self {
+        Self {
+            source_end_offset: Some(self.end_offset),
+            most_records: Some(0),
+            unconfirmed: self.unconfirmed,
+            ..Self::at(self.end_offset, Ending::CaughtUp)
+        }
+    }
+
     /// Orders partitions by the records that they are known to lack, and then by those that they
     /// may lack. Unconfirmed offsets come above both, so that no abridged list leaves them out.
     pub fn gravity(&self) -> impl Ord + use<> {

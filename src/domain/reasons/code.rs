@@ -125,6 +125,9 @@ codes! {
     ConfigsRejected = "configs-rejected",
     InputNotMirrored = "input-not-mirrored",
     TopicsLeftBehind = "topics-left-behind",
+    NoLongerMirrored = "no-longer-mirrored",
+    DeletedTopicInUse = "deleted-topic-in-use",
+    NotFenced = "not-fenced",
 }
 
 impl Code {

@@ -138,7 +138,6 @@ impl Code {
             | Self::Gap
             | Self::MissedDeletions
             | Self::PrefixLimit
-            | Self::SourceTopicRecreated
             | Self::DestinationTopicReplaced => Rules {
                 may_need_new_copy: true,
                 ..usual
@@ -244,7 +243,25 @@ impl Code {
             },
             Self::SourceTopicDeleted => Rules {
                 in_finish: InFinish::Blocks,
+                is_awaited_by_switch: true,
                 halts_copy: true,
+                ..usual
+            },
+            Self::SourceTopicRecreated => Rules {
+                in_finish: InFinish::Blocks,
+                loss: LossEffect::LeavesTopicsOut,
+                needs_process: true,
+                is_awaited_by_switch: true,
+                stalls_switch: true,
+                may_need_new_copy: true,
+                ..usual
+            },
+            Self::NoLongerMirrored => Rules {
+                in_check: InCheck::NoRow,
+                ..usual
+            },
+            Self::DeletedTopicInUse | Self::NotFenced => Rules {
+                is_logged: true,
                 ..usual
             },
             Self::TooManyPartitions => Rules {

@@ -25,6 +25,11 @@ pub enum Handled {
     Replayed,
     /// Its records were rescued early, and have all stayed in their topic.
     Redundant,
+    /// It has the records of a topic that was deleted and recreated.
+    OldRecords {
+        /// The topic has no other rescue topic, so its name can only mean this one.
+        is_only_one: bool,
+    },
 }
 
 /// Why a replay sends nothing of a rescue topic.
@@ -34,6 +39,7 @@ pub enum LeftOut {
     Redundant,
     Acknowledged,
     ProgressLost,
+    OldRecords,
     Internal(Application),
 }
 
@@ -50,6 +56,9 @@ impl fmt::Display for LeftOut {
             Self::ProgressLost => formatter.write_str(
                 "a replay was started but its journal is lost, so the topic may have some or all \
                  of the records",
+            ),
+            Self::OldRecords => formatter.write_str(
+                "these are the records of an earlier topic of this name, which was deleted",
             ),
             Self::Internal(application) => write!(
                 formatter,
@@ -77,7 +86,11 @@ pub fn left_out(topic: &str, selected_by: SelectedBy, handled: Handled) -> Optio
     match (handled, selected_by) {
         (Handled::Replayed, _) => Some(LeftOut::Replayed),
         (Handled::Redundant, _) => Some(LeftOut::Redundant),
-        (_, SelectedBy::OwnName) | (Handled::NotYet, SelectedBy::TopicName) => None,
+        (_, SelectedBy::OwnName)
+        | (Handled::NotYet | Handled::OldRecords { is_only_one: true }, SelectedBy::TopicName) => {
+            None
+        }
+        (Handled::OldRecords { .. }, _) => Some(LeftOut::OldRecords),
         (Handled::Unknown, _) => Some(LeftOut::ProgressLost),
         (Handled::Acknowledged, _) => Some(LeftOut::Acknowledged),
         (Handled::NotYet, SelectedBy::Pattern) => application_of(topic).map(LeftOut::Internal),

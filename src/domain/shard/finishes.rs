@@ -1,5 +1,5 @@
-//! Records that the mirroring of topics has ended permanently, and winds these topics down. Must not
-//! decide whether a topic may be finished: `readiness::finish` does.
+//! Records that the mirroring of topics has ended, winds these topics down, and resumes single ones.
+//! `readiness::finish` decides whether a topic may be finished.
 
 use std::sync::Arc;
 
@@ -8,7 +8,9 @@ use crate::side::Side;
 use crate::state_topic::finished::Finished;
 use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
+use crate::state_topic::unmirrored::LeftFence;
 use crate::state_topic::values::TopicValue;
+use crate::topics::write_fence::may_take_over;
 
 impl Draft<'_> {
     /// From now on no command and no plan changes the direction of these topics. Writes nothing and
@@ -24,7 +26,11 @@ impl Draft<'_> {
                     .topic(mirror, topic)
                     .is_some_and(TopicValue::is_unfinished)
         };
-        if !self.may_have_notes(mirror) || is_switching || finished.topics.iter().any(is_unwritable)
+        let is_resuming = |topic| self.note(&NoteKind::Resumed.of(mirror, topic)).is_some();
+        if !self.may_have_notes(mirror)
+            || is_switching
+            || finished.topics.iter().any(is_unwritable)
+            || finished.topics.keys().any(is_resuming)
         {
             return false;
         }
@@ -50,8 +56,15 @@ impl Draft<'_> {
             return;
         }
 
+        // A deleted or deselected topic is wound down like any other.
+        self.remove_unmirrored(mirror, topic);
+
         match self.topic(mirror, topic) {
             Some(record) if record.desired != DesiredState::Stopped => {
+                let fence = LeftFence::of(record);
+                if !fence.is_empty() {
+                    self.set_note(mirror, topic, Note::LeftFence(fence));
+                }
                 self.update_topic(mirror, topic, |new| {
                     new.desired = DesiredState::Stopped;
                     // A stop removes only recorded ACLs, so the standby stays fenced.
@@ -63,5 +76,55 @@ impl Draft<'_> {
             // The topic has its own configs again, so no record is needed to restore anything.
             Some(_) | None => self.set_note(mirror, topic, Note::Ended),
         }
+    }
+
+    /// Withdraws the finish of a single topic, so that the mirror treats its name like any other.
+    /// Returns false and writes nothing until the topic is wound down, or if the whole mirror is
+    /// finished.
+    #[doc(hidden)]
+    pub fn resume_finished(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let is_wound_down = self.topic(mirror, topic).is_none() && !self.has_ended(mirror, topic);
+        if !is_wound_down || !self.is_finished(mirror, topic) || self.is_mirror_finished(mirror) {
+            return false;
+        }
+
+        self.set_note(mirror, topic, Note::Resumed);
+        self.remove_finish(mirror, topic);
+        true
+    }
+
+    /// Withdraws the finish of a topic that the other site has resumed. This cluster is the active
+    /// one then, so it needs no fence.
+    #[doc(hidden)]
+    pub fn follow_resumption(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        if self.is_finished(mirror, topic) && !self.is_mirror_finished(mirror) {
+            self.remove_finish(mirror, topic);
+            self.remove_note(NoteKind::LeftFence.of(mirror, topic));
+        }
+    }
+
+    fn remove_finish(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        self.remove_note(NoteKind::Finished.of(mirror, topic));
+        self.remove_unmirrored(mirror, topic);
+    }
+
+    /// Moves the fence that `finish` has left into the record of a topic that is mirrored again.
+    #[doc(hidden)]
+    pub fn take_left_fence(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        let key = NoteKind::LeftFence.of(mirror, topic);
+        let Some(fence) = self.note(&key).and_then(Note::left_fence).cloned() else {
+            return;
+        };
+        if !self.topic(mirror, topic).is_some_and(may_take_over) {
+            return;
+        }
+
+        self.update_topic(mirror, topic, |new| {
+            new.write_denied |= fence.denies_all_users;
+            new.write_fences.denied.extend(fence.principals);
+            new.write_fences.denied.sort();
+            new.write_fences.denied.dedup();
+        });
+        self.remove_note(key);
     }
 }

@@ -8,12 +8,19 @@ use super::{Draft, Refusal};
 use crate::failback::history::History;
 use crate::side::Side;
 use crate::state_topic::state::DesiredState;
+use crate::state_topic::switch::SwitchValue;
 use crate::state_topic::values::{
     MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue,
 };
 use crate::types::TopicId;
 
 impl Draft<'_> {
+    /// The running or the last switch of a mirror.
+    #[doc(hidden)]
+    pub fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
+        self.mirror(mirror)?.switch.as_deref()
+    }
+
     /// Records the source cluster id of a mirror. Later only a confirmed id can replace it.
     pub fn remember_mirror(
         &mut self,

@@ -28,6 +28,7 @@ mod switches;
 mod tests;
 mod topics;
 mod turns;
+mod unmirrored;
 mod write_fence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,7 @@ pub use stop_notes::StopFacts;
 pub use stops::StopOptions;
 pub use switches::{Selected, SwitchRefusal};
 pub use topics::TopicChange;
+pub use unmirrored::UnmirroredChange;
 pub use write_fence::FenceChange;
 
 use self::topics::topic_key;

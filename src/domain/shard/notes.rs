@@ -26,11 +26,19 @@ impl Draft<'_> {
             .any(|key| self.note(key).is_some())
     }
 
+    pub(super) fn is_mirror_finished(&self, mirror: &Arc<str>) -> bool {
+        self.note(&NoteKind::MirrorFinished.of_mirror(mirror))
+            .is_some()
+    }
+
     pub(super) fn refuse_finished(
         &self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
     ) -> Result<(), Refusal> {
+        if self.is_mirror_finished(mirror) {
+            return Err(Refusal::Elsewhere(Finished::REFUSAL_OF_MIRROR.into()));
+        }
         if self.is_finished(mirror, topic) {
             return Err(Refusal::Elsewhere(Finished::REFUSAL.into()));
         }
@@ -146,6 +154,7 @@ impl Draft<'_> {
                 NoteKind::ExcessBytes,
                 NoteKind::FailoverTime,
                 NoteKind::ConfigMismatches,
+                NoteKind::Revived,
                 NoteKind::Switched,
                 NoteKind::UnreadEndsAccepted,
             ]

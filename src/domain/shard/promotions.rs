@@ -43,6 +43,7 @@ impl Draft<'_> {
         site.record = self.topic(mirror, topic).cloned();
         site.commands = self.commands(&Scope::Topic(Arc::clone(topic)).of(mirror));
         site.is_ended = self.has_ended(mirror, topic);
+        site.is_unmirrored = self.unmirrored(mirror, topic).is_some();
     }
 
     /// Stops topics, each independently, and records the `command` of a pair for them.
@@ -99,6 +100,7 @@ impl Draft<'_> {
 
         if !options.dry_run {
             self.withdraw_claim(mirror, topic);
+            self.activate_unmirrored(mirror, topic);
             let commands =
                 topic_after_command(command.snapshot.link, &facts, command.cause, command.now_ms);
             self.record_promotion(mirror, topic, &facts, commands);

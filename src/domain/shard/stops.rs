@@ -78,7 +78,9 @@ impl Draft<'_> {
         let mut names = self.shard.topics_of(mirror).map(|(name, _)| name);
         let is_left_to_clients = self.topic(mirror, topic).is_none()
             && self.mirror(mirror).is_some_and(|mirror| !mirror.deleting)
-            && names.all(|name| self.topic(mirror, name).is_none_or(is_stopped));
+            && names.all(|name| {
+                self.topic(mirror, name).is_none_or(is_stopped) || self.is_unmirrored(mirror, name)
+            });
 
         if is_left_to_clients {
             let stopped = TopicValue {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::{Command, Draft, StopOptions};
-use crate::state_topic::finished::Finished;
 use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
@@ -38,19 +37,16 @@ pub enum SwitchRefusal {
          completed"
     )]
     OtherSwitchRuns,
-    #[error("topic {0}: {refusal}", refusal = Finished::REFUSAL)]
-    Finished(Arc<str>),
+    #[error(
+        "topic {0} is no longer mirrored, so it cannot be switched; leave it out, or see what to \
+         do with: truemirror status"
+    )]
+    Unmirrored(Arc<str>),
     #[error("too many topics for one switch; switch them in batches with --topics")]
     TooManyTopics,
 }
 
 impl Draft<'_> {
-    /// The running or the last switch of a mirror.
-    #[doc(hidden)]
-    pub fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
-        self.mirror(mirror)?.switch.as_deref()
-    }
-
     /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror
     /// runs one switch at a time.
     #[doc(hidden)]
@@ -64,9 +60,9 @@ impl Draft<'_> {
         if let Some(topic) = options
             .names
             .iter()
-            .find(|name| self.is_finished(mirror, name))
+            .find(|name| self.is_unmirrored(mirror, name))
         {
-            return Err(SwitchRefusal::Finished(Arc::clone(topic)));
+            return Err(SwitchRefusal::Unmirrored(Arc::clone(topic)));
         }
 
         let mut named = options.names.iter();
@@ -118,7 +114,7 @@ impl Draft<'_> {
             let Some(topic) = self.topic(mirror, name) else {
                 continue;
             };
-            if !is_meant(name) || self.has_ended(mirror, name) || self.is_finished(mirror, name) {
+            if !is_meant(name) || self.has_ended(mirror, name) || self.is_unmirrored(mirror, name) {
                 continue;
             }
 
@@ -162,8 +158,10 @@ impl Draft<'_> {
         options: StopOptions,
         command: Option<&Command>,
     ) -> bool {
-        let is_copied =
-            |name: &Arc<str>| self.topic(mirror, name).is_some_and(TopicValue::is_copied);
+        let is_copied = |name: &Arc<str>| {
+            self.topic(mirror, name).is_some_and(TopicValue::is_copied)
+                && !self.is_unmirrored(mirror, name)
+        };
         let may_stop = from == SwitchStep::Stop
             || (from < SwitchStep::Stop && value.topics.iter().all(is_copied));
 

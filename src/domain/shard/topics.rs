@@ -220,7 +220,8 @@ impl Draft<'_> {
         recreating: bool,
     ) -> bool {
         let old = self.topic(mirror, topic).cloned().unwrap_or_default();
-        if recreating && (old.desired != DesiredState::Mirroring || self.is_finished(mirror, topic))
+        if recreating
+            && (old.desired != DesiredState::Mirroring || self.is_unmirrored(mirror, topic))
         {
             return false;
         }
@@ -312,6 +313,9 @@ impl Draft<'_> {
             old.is_some_and(|old| (old.desired == DesiredState::Stopped) != is_stopped);
         if stops_or_starts {
             self.outdate_notes(mirror, topic, value.desired);
+            if is_stopped {
+                self.activate_unmirrored(mirror, topic);
+            }
         }
 
         self.put(topic_key(mirror, topic), Some(StateValue::Topic(value)));

@@ -19,11 +19,11 @@ impl Draft<'_> {
     }
 
     /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic,
-    /// forgets it, has finished it, or is deleted.
+    /// forgets it, no longer mirrors it, or is deleted.
     #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let is_active = self.mirror(mirror).is_some_and(|record| !record.deleting);
-        if !is_active || self.has_ended(mirror, topic) || self.is_finished(mirror, topic) {
+        if !is_active || self.has_ended(mirror, topic) || self.is_unmirrored(mirror, topic) {
             return None;
         }
 

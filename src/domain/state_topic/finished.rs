@@ -15,8 +15,11 @@ pub struct Finished {
 }
 
 impl Finished {
-    pub const REFUSAL: &str = "truemirror finish has ended mirroring for this topic; only a mirror \
-                               with a different name can mirror it again";
+    pub const REFUSAL: &str = "truemirror finish has ended mirroring for this topic; to mirror it \
+                               again, name it in truemirror start --topics";
+
+    pub const REFUSAL_OF_MIRROR: &str = "truemirror finish has ended this mirror; only a mirror with \
+                                         a different name can mirror the topic again";
 
     /// Each of these notes says that the topic is finished.
     pub fn keys(mirror: &Arc<str>, topic: &Arc<str>) -> [NoteKey; 2] {

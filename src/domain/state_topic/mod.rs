@@ -24,4 +24,5 @@ pub mod state;
 pub mod stop;
 pub mod switch;
 pub mod turn;
+pub mod unmirrored;
 pub mod values;

@@ -19,8 +19,10 @@ use super::selection::SelectionNote;
 use super::short_id::ShortId;
 use super::size_limit::RaisedLimit;
 use super::stop::StopNote;
+use super::unmirrored::{KeptCopy, LeftFence, OldRecords, Unmirrored};
 use crate::access::quotas::QuotaValue;
 use crate::side::Side;
+use crate::types::TopicId;
 
 /// A fact about a topic of a mirror. A topic has at most one note of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +105,23 @@ pub enum Note {
     /// An operator has accepted that `finish` cannot read the topic's end offsets on the old
     /// cluster.
     UnreadEndsAccepted,
+    /// The mirror no longer copies the topic.
+    Unmirrored(Unmirrored),
+    /// The facts about the copy of a topic that the source has deleted.
+    KeptCopy(KeptCopy),
+    /// The key has the name of the rescue topic.
+    OldRecords(OldRecords),
+    /// A failover has made the copy of a deleted topic active, so the old cluster is known to lack
+    /// the topic.
+    Revived,
+    /// Mirroring of a finished topic has resumed. The note goes when the other site has withdrawn
+    /// its finish.
+    Resumed,
+    /// The write fence of a finished topic.
+    LeftFence(LeftFence),
+    /// The source has lost all recorded topics at once, including these. Topics that it gets
+    /// afterwards do not prove that the others were deleted on purpose. The key has no topic.
+    SourceWiped(Vec<TopicId>),
 }
 
 impl Note {
@@ -140,6 +159,13 @@ impl Note {
             Self::ConfigMismatches(_) => NoteKind::ConfigMismatches,
             Self::FailoverTime(_) => NoteKind::FailoverTime,
             Self::EarlyRescue(_) => NoteKind::EarlyRescue,
+            Self::Unmirrored(_) => NoteKind::Unmirrored,
+            Self::KeptCopy(_) => NoteKind::KeptCopy,
+            Self::OldRecords(_) => NoteKind::OldRecords,
+            Self::Revived => NoteKind::Revived,
+            Self::Resumed => NoteKind::Resumed,
+            Self::LeftFence(_) => NoteKind::LeftFence,
+            Self::SourceWiped(_) => NoteKind::SourceWiped,
         }
     }
 
@@ -259,6 +285,34 @@ impl Note {
             _ => None,
         }
     }
+
+    pub const fn unmirrored(&self) -> Option<&Unmirrored> {
+        match self {
+            Self::Unmirrored(unmirrored) => Some(unmirrored),
+            _ => None,
+        }
+    }
+
+    pub const fn kept_copy(&self) -> Option<&KeptCopy> {
+        match self {
+            Self::KeptCopy(copy) => Some(copy),
+            _ => None,
+        }
+    }
+
+    pub const fn old_records(&self) -> Option<&OldRecords> {
+        match self {
+            Self::OldRecords(records) => Some(records),
+            _ => None,
+        }
+    }
+
+    pub const fn left_fence(&self) -> Option<&LeftFence> {
+        match self {
+            Self::LeftFence(fence) => Some(fence),
+            _ => None,
+        }
+    }
 }
 
 /// A [`Note`] without its value.
@@ -297,17 +351,28 @@ pub enum NoteKind {
     FailoverTime,
     EarlyRescue,
     UnreadEndsAccepted,
+    Unmirrored,
+    KeptCopy,
+    OldRecords,
+    Revived,
+    Resumed,
+    LeftFence,
+    SourceWiped,
 }
 
 impl NoteKind {
     /// True if the note stays when its mirror is deleted, because a failback or a replay needs it.
     pub const fn outlives_mirror(self) -> bool {
-        matches!(self, Self::LateStart | Self::Compacted | Self::EarlyRescue)
+        matches!(
+            self,
+            Self::LateStart | Self::Compacted | Self::EarlyRescue | Self::OldRecords
+        )
     }
 
     /// True if the note stays when the other records of a finished topic are removed.
     pub const fn outlives_finish(self) -> bool {
-        self.outlives_mirror() || matches!(self, Self::Finished | Self::LimitRaised)
+        self.outlives_mirror()
+            || matches!(self, Self::Finished | Self::LeftFence | Self::LimitRaised)
     }
 
     /// The key of this note about a whole mirror.
@@ -331,6 +396,18 @@ pub struct NoteKey {
     pub kind: NoteKind,
     pub mirror: Arc<str>,
     pub topic: Arc<str>,
+}
+
+/// The notes of one kind that a mirror has, by topic.
+pub fn notes_of<'n>(
+    notes: &'n BTreeMap<NoteKey, Note>,
+    kind: NoteKind,
+    mirror: &Arc<str>,
+) -> impl Iterator<Item = (&'n Arc<str>, &'n Note)> {
+    notes
+        .range(kind.of_mirror(mirror)..)
+        .take_while(move |(key, _)| key.kind == kind && key.mirror == *mirror)
+        .map(|(key, note)| (&key.topic, note))
 }
 
 /// The notes of one kind about a topic, by mirror.

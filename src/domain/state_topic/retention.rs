@@ -39,6 +39,14 @@ impl Retention {
         self.0.get(key).cloned()
     }
 
+    /// False if both `retention.ms` and `retention.bytes` are unlimited or unknown.
+    pub fn is_limited(&self) -> bool {
+        let limits = RETENTION_LIMITS
+            .iter()
+            .filter_map(|key| self.0.get(*key)?.parse().ok());
+        limits.into_iter().any(|limit: i64| limit >= 0)
+    }
+
     /// The configs because of which this topic deletes records that `source` keeps.
     pub fn shorter_than(&self, source: &Self) -> Vec<&'static str> {
         let mut keys = Vec::new();

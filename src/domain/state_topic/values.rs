@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::access::acls::AclRule;
 use crate::fill::FillStage;
 use crate::reasons::{Code, Reason};
+use crate::side::BySide;
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 pub use crate::state_topic::source_watch::{
@@ -425,6 +426,17 @@ impl TopicValue {
     #[doc(hidden)]
     pub fn was_with_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
+    }
+
+    /// The ids of the original and its copy. Until the next hold or repair, a record has only those
+    /// of an earlier turn.
+    #[doc(hidden)]
+    pub fn current_ids(&self) -> Option<BySide<TopicId>> {
+        let ids = BySide {
+            source: self.source_topic_id,
+            destination: self.destination_topic_id,
+        };
+        (!self.was_with_clients() || self.recreating.is_some()).then_some(ids)
     }
 
     /// True while an ACL of the mirror denies Write at the destination.

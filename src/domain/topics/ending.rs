@@ -2,6 +2,7 @@
 //! name. Must not list a cluster.
 
 use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::unmirrored::Unmirrored;
 use crate::state_topic::values::TopicValue;
 use crate::topics::desired::{TopicIdentity, compare_topic_ids};
 use crate::types::TopicId;
@@ -36,6 +37,13 @@ pub fn has_ended(
         && record.recreating.is_none()
         && !record.destination_topic_id.is_zero();
     has_nothing_to_stop || (lost_source && is_gone(record.destination_topic_id, destination))
+}
+
+/// True if the copy of a topic that is no longer mirrored is gone, so that its records must go too,
+/// whatever the source has. Without a pair, they stay while another topic has the name, as in
+/// [`has_ended`].
+pub fn is_kept_copy_gone(note: &Unmirrored, destination: Option<TopicId>, has_pair: bool) -> bool {
+    destination.is_none() || (has_pair && is_gone(note.ids.destination, destination))
 }
 
 /// True if the stop of a pair waits for a partition with this recorded `state`, although the

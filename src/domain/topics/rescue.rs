@@ -144,7 +144,7 @@ fn date(days: i64) -> (i64, i64, i64) {
 }
 
 /// FNV-1a with 32 bits.
-fn checksum(text: &str) -> u32 {
+pub(super) fn checksum(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |sum, byte| {
         (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193)
     })

@@ -14,6 +14,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::TopicGate;
 use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::source_topics::is_same;
@@ -56,10 +57,17 @@ impl Switcher {
             .pairing(&context.mirror)
             .map(|pairing| pairing.plan());
 
+        let mut matcher = NamePatterns::default();
+        for pattern in patterns {
+            matcher
+                .push(pattern)
+                .map_err(|error| Event::Obstacle(error.to_string()))?;
+        }
+
         let mut partitions = SwitchPartitions::default();
-        for topic in self.added_topics(topics, patterns, &source)? {
-            // A switch never drops a topic, so it waits until it is known whether the mirror begins
-            // with this one.
+        for topic in self.added_topics(topics, &matcher, &source)? {
+            // A switch cannot drop a topic that was never mirrored, so it waits until it is known
+            // whether the mirror begins with this one.
             let has_record = self.topic_record(&topic).is_some();
             if !has_record && plan.is_some() {
                 continue;
@@ -75,6 +83,9 @@ impl Switcher {
         for topic in topics {
             self.add_partitions_of(topic, &source, &mut partitions)?;
         }
+        partitions
+            .not_begun
+            .extend(self.returning_topics(&matcher, &source)?);
 
         // A new topic of a pair gets its direction first. After the switch it would follow the
         // switched topics, which changes nothing if it belongs to the destination already.
@@ -116,16 +127,9 @@ impl Switcher {
     fn added_topics(
         &self,
         topics: &[Arc<str>],
-        patterns: &[Arc<str>],
+        matcher: &NamePatterns,
         source: &Metadata,
     ) -> Result<Vec<Arc<str>>, Event> {
-        let mut matcher = NamePatterns::default();
-        for pattern in patterns {
-            matcher
-                .push(pattern)
-                .map_err(|error| Event::Obstacle(error.to_string()))?;
-        }
-
         let is_stopped =
             |record: TopicValue| record.desired == DesiredState::Stopped && record.claim.is_none();
         let is_new = |topic: &Arc<str>| {
@@ -134,10 +138,40 @@ impl Switcher {
                 && !self.topic_record(topic).is_some_and(is_stopped)
         };
         self.check_refused_topics(source, is_new)?;
-        self.check_directions(source, &matcher)?;
+        self.check_directions(source, matcher)?;
 
         let selected = self.lister.selected_topics(source);
         Ok(selected.into_keys().filter(is_new).collect())
+    }
+
+    /// Partition 0 of each selected topic that is about to be mirrored again: it was recreated, or
+    /// is selected again.
+    fn returning_topics(
+        &self,
+        matcher: &NamePatterns,
+        source: &Metadata,
+    ) -> Result<Vec<TopicPartition>, Event> {
+        let context = self.context();
+        let model = context.states.model();
+        let mut topics = model.recreated_topics(&context.mirror, Some(source));
+        topics.extend(self.lister.selector.reselected(model));
+        topics.retain(|topic| matcher.matches(topic));
+
+        match topics
+            .iter()
+            .find(|topic| model.replacement(&context.mirror, topic).awaits_operator())
+        {
+            Some(topic) => Err(Event::Obstacle(format!(
+                "topic {topic} was deleted and recreated on {}, and {} still has the old records; \
+                 see what to do with: truemirror status",
+                self.source_name(),
+                self.destination_name()
+            ))),
+            None => Ok(topics
+                .iter()
+                .map(|topic| TopicPartition::of(topic, 0))
+                .collect()),
+        }
     }
 
     /// Refuses the switch if the mirror refuses one of its new topics. Such a topic has no record
@@ -199,6 +233,20 @@ impl Switcher {
 
         let metadata = source.topics.get(topic);
         let Some(metadata) = metadata.filter(|metadata| is_same(topic_id, metadata)) else {
+            // The switch drops the topic once its deletion is noted.
+            let pairing = context.states.pairing(&context.mirror);
+            let pair = pairing.as_ref().map(|pairing| pairing.records());
+            if record.is_some()
+                && context
+                    .states
+                    .model()
+                    .survivor(&context.mirror, pair, source)
+                    > Survivor::None
+            {
+                partitions.not_begun.push(TopicPartition::of(topic, 0));
+                return Ok(());
+            }
+
             // A broker that has just started may not know the topic yet.
             return Err(Event::Silent(format!(
                 "{} does not list topic {topic}, or the topic was recreated",

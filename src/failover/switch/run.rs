@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, Task};
-use truemirror_domain::shard::{Command, StopOptions};
+use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
@@ -285,11 +285,33 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    /// Takes up new topics and partitions of the source, and reads the ends of all logs.
+    /// Follows the source as it adds and deletes topics, and reads the ends of all logs.
     async fn read_logs(&mut self) -> Result<Event, Interrupted> {
         let switcher = self.switcher;
         let asked_at = self.clock.now();
         let step = self.switch.step;
+
+        let context = switcher.context();
+        let hidden = context.states.model().hidden_topics(&context.mirror);
+        let (dropped, remaining): (Vec<_>, Vec<_>) = self
+            .switch
+            .topics
+            .iter()
+            .cloned()
+            .partition(|topic| hidden.contains(topic));
+        if let Some(first) = dropped.first() {
+            let named = dropped
+                .iter()
+                .find(|topic| self.switch.options.names.contains(topic));
+            if named.is_some() || remaining.is_empty() {
+                let refusal = SwitchRefusal::Unmirrored(Arc::clone(named.unwrap_or(first)));
+                return Ok(Event::Obstacle(refusal.to_string()));
+            }
+
+            // A recreated topic is added again as soon as it is mirrored.
+            self.switch.topics = remaining;
+            self.record(step, None).await?;
+        }
 
         let listed = switcher
             .list_partitions(&self.switch.topics, &self.switch.options.patterns)

@@ -376,7 +376,7 @@ impl WriteFence {
     fn fences_in_model(&self) -> Fences {
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
-        self.fences_of(model.mirror(mirror), model.topics(mirror))
+        self.fences_of(model.mirror(mirror), model.all_topics(mirror))
     }
 
     /// The fences in the coordinator's own records. The call fails in every other process, so its

@@ -16,7 +16,9 @@ use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::names::abridged;
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::api::admin::text;
-use truemirror_wire::consumer_protocol::{ConsumerProtocolAssignment, PROTOCOL, decode};
+use truemirror_wire::consumer_protocol::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, PROTOCOL, decode,
+};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::admin::describe_groups;
@@ -41,6 +43,8 @@ pub struct ActiveGroup {
     /// Empty for a share group or a streams group.
     pub members: Vec<Member>,
     pub assigned: BTreeSet<Arc<str>>,
+    /// The topics that members subscribe to, including those that do not exist.
+    pub subscribed: BTreeSet<Arc<str>>,
     pub committed: BTreeSet<Arc<str>>,
     /// The broker's error for this group, which may then read further topics. Kafka denies
     /// ConsumerGroupDescribe if the caller may not describe one of the group's topics.
@@ -211,6 +215,7 @@ pub async fn readers_at(
                 let reader = ActiveGroup {
                     members: members.collect(),
                     assigned: assigned_topics(&group),
+                    subscribed: subscribed_topics(&group),
                     committed: BTreeSet::new(),
                     error,
                 };
@@ -251,6 +256,15 @@ fn assigned_topics(group: &DescribedGroup) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
+fn subscribed_topics(group: &DescribedGroup) -> BTreeSet<Arc<str>> {
+    let subscriptions = group.members.iter().filter_map(|member| {
+        decode::<ConsumerProtocolSubscription>(member.member_metadata.clone()).ok()
+    });
+    subscriptions
+        .flat_map(|subscription| subscription.topics)
+        .collect()
+}
+
 /// The assignments of groups with the consumer protocol of KIP-848. DescribeGroups shows such a
 /// group as dead.
 async fn kip_848_readers(
@@ -271,6 +285,10 @@ async fn kip_848_readers(
             reader
                 .members
                 .push(Member::new(&member.client_id, &member.client_host));
+            let subscribed = member.subscribed_topic_names.iter();
+            reader
+                .subscribed
+                .extend(subscribed.map(|name| name.as_str().into()));
             for assigned in &member.assignment.topic_partitions {
                 reader.assigned.insert(assigned.topic_name.as_str().into());
             }

@@ -16,6 +16,7 @@ pub(super) struct LaterKeys {
     pub(super) join_exclude: plain::NamePatterns,
     pub(super) ignore_principals: plain::NamePatterns,
     pub(super) fence_standby: bool,
+    pub(super) keep_deleted: Option<Duration>,
     pub(super) is_groups_interval_fixed: bool,
     /// `None` stands for the default.
     pub(super) groups_max_wait: Option<Duration>,
@@ -39,6 +40,7 @@ impl LaterKeys {
             join_exclude: mirror.topics.join_exclude.clone(),
             ignore_principals: mirror.acls.ignore_principals.clone(),
             fence_standby: mirror.policy.fence_standby,
+            keep_deleted: mirror.policy.keep_deleted,
             is_groups_interval_fixed: mirror.groups.is_interval_fixed,
             groups_max_wait: Some(mirror.groups.max_wait),
             file,

@@ -449,6 +449,7 @@ impl Mirror {
                 on_divergence: self.policy.on_divergence,
                 rescue: self.policy.rescue,
                 fence_standby: keys.fence_standby,
+                keep_deleted: keys.keep_deleted,
             },
             retry: self.retry,
         }

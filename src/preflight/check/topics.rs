@@ -8,6 +8,7 @@ use truemirror_config::{Mirror, Scope};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::{TopicAction, next_step};
 use truemirror_domain::topics::replication::Replication;
+use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::tools::Tools;
@@ -232,7 +233,10 @@ fn matching_topics(
     let mut matched = BTreeMap::new();
     for (name, topic) in &source.topics {
         let selection = selector.selection(name, source);
-        if selection == TopicSelection::NeverMirrored && filter.matches(name) {
+        if selection == TopicSelection::NeverMirrored
+            && filter.matches(name)
+            && !is_rescue_topic(name)
+        {
             let found = format!("{name} is an internal topic, which truemirror does not mirror");
             report.warn(
                 "topics",

@@ -7,6 +7,7 @@ mod acls;
 pub(super) mod existing;
 mod fill;
 mod groups;
+mod kept_copies;
 pub(super) mod moved_groups;
 mod quotas;
 mod read_only;
@@ -122,6 +123,7 @@ async fn mirror_rows(
     let topics = plan_topics(clusters, pairing, taken).await;
     let mut rows = topics::rows(clusters, &topics);
     rows.extend(unselected::rows(clusters));
+    rows.extend(kept_copies::rows(clusters));
     let existing = existing::plan(clusters, &topics).await;
     rows.extend(existing.rows);
     rows.extend(fill::rows(clusters, &topics, &existing.restarts.deleted).await);

@@ -11,7 +11,7 @@ use crate::survey::MirrorClusters;
 pub(crate) fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
     let mirror = clusters.mirror.name.as_str();
     let selection = &clusters.mirror.topics;
-    let mut topics = clusters.states.topics(&mirror.into());
+    let mut topics = clusters.states.all_topics(&mirror.into());
     topics.retain(|name, topic| {
         topic.desired != DesiredState::Stopped && !selection.filter.matches(name)
     });

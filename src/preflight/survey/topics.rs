@@ -174,13 +174,23 @@ pub(crate) async fn plan_topics(
             .selects_together(first, second)
     };
     let mut missing = Vec::new();
-    let acts = pairing
-        .map(|pairing| pairing.plan().topics)
+    let (acts, left_by_pair) = pairing
+        .map(Pairing::plan)
+        .map(|plan| (plan.topics, plan.unmirrored))
         .unwrap_or_default();
+    let recreated = clusters
+        .states
+        .recreated_topics(&mirror, Some(&clusters.source.listing));
+    let reselected = clusters.selector().reselected(clusters.states);
     let there = clusters
         .upstream
         .model()
         .zip(clusters.destination.listing.cluster_id.as_ref());
+
+    // `plan::kept_copies` has the rows about these topics.
+    requested.retain(|name, _| {
+        !recreated.contains(name) && (reselected.contains(name) || !left_by_pair.contains_key(name))
+    });
 
     for (name, partitions) in requested {
         let here = clusters.destination.listing.topics.get(&name);

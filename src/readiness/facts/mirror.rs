@@ -1,6 +1,6 @@
 //! The facts as one mirror sees them: the argument of every rule. Must not make a finding.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -164,6 +164,20 @@ impl<'v> MirrorFacts<'v> {
         finished.topics.extend(own.topics);
         finished.is_whole_mirror |= own.is_whole_mirror;
         finished
+    }
+
+    /// The deleted and deselected topics of both sites, each with the cluster that was active.
+    pub(crate) fn kept_topics(&self) -> BTreeMap<Arc<str>, Side> {
+        let own = self.states.hidden_topics(self.mirror).into_iter();
+        let mut topics: BTreeMap<_, _> = own.map(|topic| (topic, Side::Source)).collect();
+
+        if let Some((pairing, states)) = self.pairing.zip(self.pair_states)
+            && self.link() == Some(Link::Mutual)
+        {
+            let theirs = states.hidden_topics(&pairing.names.pair).into_iter();
+            topics.extend(theirs.map(|topic| (topic, Side::Destination)));
+        }
+        topics
     }
 
     /// The state topic on one cluster, if truemirror reads one there.

@@ -46,6 +46,28 @@ impl Connections {
         let mirror = Arc::from(setup.mirror.name.as_str());
         let mut directions = topic_directions(&states, &mirror, plan);
 
+        // A recreated topic has no copy yet, but it has clients.
+        let recreated = states.recreated_topics(&mirror, facts.source.metadata());
+        directions.extend(
+            recreated
+                .into_iter()
+                .map(|topic| (topic, Direction::Source)),
+        );
+        if let Some(Pair {
+            remote,
+            remote_states,
+            ..
+        }) = &pair
+        {
+            let recreated =
+                remote_states.recreated_topics(&remote.names.mirror, facts.destination.metadata());
+            directions.extend(
+                recreated
+                    .into_iter()
+                    .map(|topic| (topic, Direction::Destination)),
+            );
+        }
+
         // A topic that both clusters have lost has no clients.
         directions.retain(|name, _| {
             !facts.source.lacks_topic(name) || !facts.destination.lacks_topic(name)

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::side::BySide;
 use truemirror_domain::standing::TopicObstacle;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::Metadata;
@@ -30,10 +31,12 @@ pub(crate) enum UnreadyCause {
     Refused(TopicObstacle),
     /// The pair does not know which topic is the original.
     NoActiveCluster,
-    /// The original is deleted, and its copy is still there.
+    /// The source has lost the original, and nothing proves an ordinary deletion.
     SourceGone,
-    /// The same, but the source has a new topic of that name.
-    SourceRecreated,
+    /// The source has deleted the original, which is not noted yet.
+    Deleted,
+    /// The source has a new topic of that name, which is not noted yet.
+    Recreated,
     /// The source has the topic as a copy, whose original somebody has deleted.
     OnlyCopy,
     /// Only the source has the topic, and the source is the standby.
@@ -109,6 +112,7 @@ pub(crate) struct TopicFacts<'f> {
     pub(crate) preparation_error: Option<&'f Reason>,
     /// `None` for a cluster whose topics are unknown.
     pub(crate) listings: BySide<Option<&'f Metadata>>,
+    pub(crate) survivor: Survivor,
 }
 
 impl TopicFacts<'_> {
@@ -116,15 +120,15 @@ impl TopicFacts<'_> {
         if self.source_lacks_topic() {
             // Only a topic that a record knows may be called a copy: the remedy deletes it.
             let is_copy = self.record.is_some() || self.pair_knows_destination_topic();
-            return is_copy.then(|| UnreadyCause::SourceGone.into());
+            let cause = if self.survivor > Survivor::None {
+                UnreadyCause::Deleted
+            } else {
+                UnreadyCause::SourceGone
+            };
+            return is_copy.then(|| cause.into());
         }
-
-        let failure = self.first_failure();
-        let owner_saw_new_source = failure
-            .as_ref()
-            .is_some_and(|failure| failure.reason.is(Code::SourceTopicRecreated));
-        if owner_saw_new_source || self.source_has_other_topic() {
-            return Some(UnreadyCause::SourceRecreated.into());
+        if self.source_has_other_topic() {
+            return Some(UnreadyCause::Recreated.into());
         }
 
         let is_paused = self
@@ -137,7 +141,7 @@ impl TopicFacts<'_> {
             return Some(UnreadyCause::TooManyPartitions.into());
         }
 
-        failure
+        self.first_failure()
             .or_else(|| self.failed_preparation())
             .or_else(|| self.first_uncopied_partition())
     }
@@ -171,13 +175,9 @@ impl TopicFacts<'_> {
     }
 
     fn source_has_other_topic(&self) -> bool {
-        let Some((record, listing)) = self.record.zip(self.listings.source) else {
-            return false;
-        };
-
-        // Until its next hold or repair, a record has the ids of an earlier turn.
-        let has_current_ids = !record.was_with_clients() || record.recreating.is_some();
-        has_current_ids && is_gone(record.source_topic_id, listing.id_of(self.name))
+        let ids = self.record.and_then(TopicValue::current_ids);
+        ids.zip(self.listings.source)
+            .is_some_and(|(ids, listing)| is_gone(ids.source, listing.id_of(self.name)))
     }
 
     fn copy_has_more_partitions(&self) -> bool {
@@ -333,6 +333,7 @@ mod tests {
             pair_record: case.pair_record.as_ref(),
             partitions: &partitions.collect(),
             preparation_error: None,
+            survivor: Survivor::None,
             listings: BySide {
                 source: case.source.as_ref(),
                 destination: case.destination.as_ref(),
@@ -373,7 +374,7 @@ mod tests {
             ),
             (
                 |case| case.source = listing(OTHER, 2),
-                Some(UnreadyCause::SourceRecreated),
+                Some(UnreadyCause::Recreated),
             ),
         ];
         for (row, (change, expected)) in cases.into_iter().enumerate() {

@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::Scope;
-use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::acls::{AclRule, Operation};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility};
 use truemirror_kafka::cluster::tools::PREFIXED;
 
+use super::deny_acls::deny_remedy;
 use super::probes::{PatternProbes, named_topics, pattern_probes};
 use super::words::{TOPICS_IN_COMMAND, in_words};
 use crate::facts::mirror::MirrorFacts;
@@ -146,10 +148,13 @@ fn hidden_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Findin
         in_words(topics),
         facts.source.name()
     );
-    let remedy = format!(
-        "if no application needs them, remove the topic from mirror.topics. Otherwise remove \
-         any deny ACL, and grant the permissions: {grant}"
-    );
+    let denial = deny_remedy(facts, Side::Source, &[Operation::Describe], first_topics);
+    let remedy = denial.unwrap_or_else(|| {
+        format!(
+            "if no application needs them, remove the topic from mirror.topics. Otherwise remove \
+             any deny ACL, and grant the permissions: {grant}"
+        )
+    });
     Some(Finding {
         grantee: tools.grantee(),
         ..Finding::new(Obstacle, Code::TopicHidden, text, remedy).about(topics)

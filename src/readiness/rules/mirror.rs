@@ -23,6 +23,7 @@ use super::first_copy::{copied_offsets, first_copy_finding};
 use super::foreign_writes::foreign_write_findings;
 use super::groups::unsynced_groups;
 use super::kept_acls::kept_acls_finding;
+use super::kept_copies::kept_copy_findings;
 use super::last_command::last_command;
 use super::late_groups::late_group_findings;
 use super::late_start::late_start_finding;
@@ -32,6 +33,7 @@ use super::pair::pair_findings;
 use super::partition_counts::count_partitions;
 use super::pending_offsets::pending_offset_findings;
 use super::processes::{process_findings, processes};
+use super::recreated::recreated_findings;
 use super::rights::rights_findings;
 use super::shortfall::await_move;
 use super::size_limits::size_limit_findings;
@@ -40,6 +42,7 @@ use super::tasks::task_findings;
 use super::topic_findings::{selected_only_there, topic_findings};
 use super::topics::TopicSurvey;
 use super::unchecked::Unchecked;
+use super::unfenced::unfenced_findings;
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Severity::Wait;
@@ -112,7 +115,11 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
 
     let unjudged = why_unjudged(facts);
     if unjudged.is_none() {
-        verdict.topics = survey.moving.iter().map(ToString::to_string).collect();
+        verdict.topics = survey
+            .moving
+            .union(&survey.recreated)
+            .map(ToString::to_string)
+            .collect();
         verdict.comparison = Some(add_topic_findings(
             facts,
             survey,
@@ -136,6 +143,9 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     findings.retain(|finding| {
         finding.topics.is_empty() || !finding.topics.iter().all(|topic| finished.has(topic))
     });
+    if unjudged.is_none() {
+        findings.extend(kept_copy_findings(facts));
+    }
     verdict.findings.extend(findings);
     Inspection { verdict, loss }
 }
@@ -199,6 +209,7 @@ fn add_topic_findings(
     let of_logs = log_differences(facts, moving);
 
     findings.extend(topic_findings(facts, survey));
+    findings.extend(recreated_findings(facts, &survey.recreated));
     findings.extend(foreign_write_findings(facts, &of_logs, unchecked));
     findings.extend(first_copy_finding(facts, moving, unchecked));
     let standby_start = standby_start_findings(facts, &of_logs, unchecked);
@@ -220,6 +231,7 @@ fn add_topic_findings(
 
     findings.extend(rights_findings(facts, moving));
     findings.extend(old_fence_finding(facts, moving, unchecked));
+    findings.extend(unfenced_findings(facts, survey));
     findings.extend(kept_acls_finding(facts));
     findings.extend(task_findings(facts, unchecked));
     findings.extend(late_start_finding(facts, moving, unchecked));

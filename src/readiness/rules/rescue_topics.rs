@@ -43,7 +43,7 @@ fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
 
 /// The rescue topics on the destination that no operator has dismissed.
 pub(crate) fn open_rescue_topics(facts: &MirrorFacts<'_>) -> RescuedTopics {
-    let records = LazyCell::new(|| facts.states.topics(facts.mirror));
+    let records = LazyCell::new(|| facts.states.all_topics(facts.mirror));
     let acknowledged = facts
         .states
         .noted_topics(NoteKind::Acknowledged, facts.mirror);
@@ -55,6 +55,7 @@ pub(crate) fn open_rescue_topics(facts: &MirrorFacts<'_>) -> RescuedTopics {
             && let Some(topic) = rescued_topic(name, records.keys())
             && (records.contains_key(topic) || facts.situation.selector.selects_name(topic))
             && !acknowledged.contains(name)
+            && !facts.states.has_old_records(name)
             && has_records_to_replay(facts, name)
             && !records
                 .get(topic)

@@ -10,9 +10,11 @@ use truemirror_kafka::cluster::tools::quoted;
 
 use super::causes::{Problem, UnreadyCause};
 use super::deletions::{Deletion, judge_deletion};
+use super::deny_acls::with_deny_acls;
 use super::failures::{failure_finding, preparation_finding, repair_finding};
 use super::processes::await_mirroring;
-use super::topics::TopicSurvey;
+use super::recreated::replacement_finding;
+use super::topics::{AffectedTopics, TopicSurvey};
 use super::words::{for_command, in_command, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
@@ -22,8 +24,9 @@ use crate::verdict::Severity::{Note, Obstacle, Task, Wait};
 pub(crate) fn topic_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
     let mut findings = Vec::new();
     for affected in survey.problems.values() {
-        findings
-            .push(topic_finding(facts, &affected.first, &affected.topics).about(&affected.topics));
+        let AffectedTopics { first, topics } = affected;
+        let finding = topic_finding(facts, first, topics).about(topics);
+        findings.push(with_deny_acls(facts, finding, &first.reason, topics));
     }
 
     findings.extend(survey.hidden.findings.iter().cloned());
@@ -84,8 +87,17 @@ pub(crate) fn selected_only_there(facts: &MirrorFacts<'_>, moving: &TopicNames) 
     Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
 }
 
-fn gone_source_finding(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -> Finding {
-    let destination = facts.destination.name();
+fn gone_source_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let text = format!(
+        "{source} no longer has {}, but {destination} still has the mirrored records\n\
+         no other mirrored topic is left on {source}, so the cluster may have been wiped or replaced",
+        in_words(topics)
+    );
+
     let deletion = judge_deletion(facts, Side::Destination, topics);
     let remedy = match &deletion {
         Deletion::Harmless { command } => {
@@ -144,21 +156,14 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
             });
             Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
         }
-        UnreadyCause::SourceGone => {
+        UnreadyCause::SourceGone => gone_source_finding(facts, topics),
+        UnreadyCause::Deleted => {
             let text = format!(
-                "{source} no longer has {words}, but {destination} still has the mirrored \
-                 records"
+                "{source} no longer has {words}, and truemirror has not confirmed the deletion yet"
             );
-            gone_source_finding(facts, text, topics)
+            Finding::new(Wait, Code::SourceTopicDeleted, text, await_mirroring(facts))
         }
-        UnreadyCause::SourceRecreated => {
-            let text = format!(
-                "someone deleted and recreated {words} on {source}\n\
-                 {destination} still has the old records, and will not receive new ones until \
-                 you delete the topic there"
-            );
-            gone_source_finding(facts, text, topics)
-        }
+        UnreadyCause::Recreated => replacement_finding(facts, topics),
         UnreadyCause::OnlyCopy => {
             let text =
                 format!("{source} still has {words}, which someone deleted on {destination}");
@@ -267,11 +272,7 @@ fn commands_that_add_partitions(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) ->
 pub(crate) fn deletion_candidates(survey: &TopicSurvey, side: Side) -> Vec<Arc<str>> {
     let causes: &[UnreadyCause] = match side {
         Side::Source => &[UnreadyCause::OnlyCopy, UnreadyCause::OnlyAtStandby],
-        Side::Destination => &[
-            UnreadyCause::SourceGone,
-            UnreadyCause::SourceRecreated,
-            UnreadyCause::TooManyPartitions,
-        ],
+        Side::Destination => &[UnreadyCause::SourceGone, UnreadyCause::TooManyPartitions],
     };
 
     let affected = causes.iter().filter_map(|cause| survey.problems.get(cause));

@@ -15,6 +15,7 @@ use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::ending::has_ended;
 use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_wire::reason_text;
 
@@ -31,6 +32,8 @@ pub(crate) struct TopicSurvey {
     pub(crate) hidden: HiddenTopics,
     /// The active topics of the source that this mirror of a pair does not select.
     pub(crate) excluded: Vec<Arc<str>>,
+    /// The topics that would move once their old copies are replaced. No rule compares those.
+    pub(crate) recreated: TopicNames,
 }
 
 impl TopicSurvey {
@@ -46,13 +49,13 @@ impl TopicSurvey {
         &BTreeSet::from_iter(&self.moving) - &self.topics_with(|_| true)
     }
 
-    /// The remedy for these topics deletes the copy, and its site may have failed over since the
-    /// snapshot. So their state must be read again.
+    /// The site of these copies may have failed over since the snapshot, and a repair may be
+    /// recreating their originals. So their state must be read again.
     pub(crate) fn without_original(&self) -> BTreeSet<&Arc<str>> {
         self.topics_with(|cause| {
             matches!(
                 cause,
-                UnreadyCause::SourceGone | UnreadyCause::SourceRecreated
+                UnreadyCause::SourceGone | UnreadyCause::Deleted | UnreadyCause::Recreated
             )
         })
     }
@@ -85,7 +88,10 @@ impl Problems {
 
 pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
     let mut problems = Problems::default();
-    let mut moving = facts.active_at_source.clone();
+    let recreated = facts
+        .states
+        .recreated_topics(facts.mirror, facts.source.metadata());
+    let mut moving = facts.active_at_source - &recreated;
     let ended = ended_topics(facts);
 
     if let (Some(source), Some(_)) = (facts.source.metadata(), facts.destination.metadata()) {
@@ -97,6 +103,10 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
             Some(_) | None => {}
         }
         leave_out_refused(facts, &mut moving, &mut problems);
+    }
+
+    if facts.is_local {
+        moving.extend(facts.situation.selector.reselected(facts.states));
     }
 
     let excluded = excluded_topics(facts);
@@ -124,6 +134,7 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
         problems: problems.by_cause,
         hidden,
         excluded,
+        recreated,
     }
 }
 
@@ -240,6 +251,9 @@ fn check_copies(
 
     let names: BTreeSet<_> = moving.iter().chain(records.keys()).collect();
     let preparation_errors = preparation_errors(facts);
+    let survivor = facts.source.metadata().map_or(Survivor::None, |source| {
+        facts.states.survivor(facts.mirror, facts.pairing, source)
+    });
     for name in names.into_iter().filter(|name| !explained.contains(*name)) {
         // The pair's record matters only for a topic that the source lacks.
         let pair_record = facts
@@ -253,6 +267,7 @@ fn check_copies(
             name,
             record: records.get(name),
             pair_record: pair_record.as_ref(),
+            survivor,
             partitions: &partitions,
             listings: BySide {
                 source: facts.source.metadata(),

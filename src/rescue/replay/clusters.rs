@@ -211,6 +211,11 @@ impl<'c> Clusters<'c> {
         self.states[rescue.side].is_acknowledged(&rescue.place.topic)
     }
 
+    /// True if the rescue topic has the records of a topic that was deleted and recreated.
+    pub fn has_old_records(&self, rescue: &RescueTopic) -> bool {
+        self.states[rescue.side].has_old_records(&rescue.place.topic)
+    }
+
     pub fn early_rescue(&self, rescue: &RescueTopic) -> Option<EarlyRescue> {
         self.states[rescue.side].early_rescue(&rescue.place.topic)
     }

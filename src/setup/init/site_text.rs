@@ -28,6 +28,7 @@ pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
     let Repair { policy, effect } = decisions::repair_without_pair(destination);
     let mut text =
         format!("\n# {fence}\n[mirror.policy]\n# {effect}\non_divergence = \"{policy}\"\n");
+    text.push_str(keep_deleted_lines(draft));
     if destination.takeover.is_some() {
         text.push_str(&format!("\n[mirror.fill]\n{FILL_METHOD}\n"));
     }
@@ -58,17 +59,28 @@ pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
 [mirror.policy]
 # {fence}
 fence_standby = {has_fence}
-
+{keep_deleted}
 # Both sites run this file. At {name}, the two clusters change places. The keys of a site win over those above.
 # After a failover, the pair repairs the standby without asking. With on_divergence = "fail" it removes nothing.
 {standby_table}
 {active_table}{way_back}"#,
         fence = decisions::write_fence(draft, standby),
         has_fence = decisions::has_write_fence(draft, standby),
+        keep_deleted = keep_deleted_lines(draft),
         name = active.name,
         standby_table = site_table(standby),
         active_table = site_table(active),
     )
+}
+
+/// A migration ends before copies of deleted topics pile up, so it keeps them.
+const fn keep_deleted_lines(draft: &Draft) -> &'static str {
+    if draft.settings.is_migration {
+        return "";
+    }
+    "# The standby keeps the records of a deleted topic for this long, and then deletes them. A recreated\n\
+     # topic is mirrored again automatically. Without this setting, the records stay until you delete them.\n\
+     keep_deleted = \"7d\"\n"
 }
 
 fn site_table(cluster: &Detected) -> String {

@@ -259,6 +259,7 @@ impl World {
             is_chosen: here.stored.is_chosen,
             has_permit: false,
             finished_on: None,
+            is_deselected: false,
         };
         Snapshot {
             link,

@@ -301,7 +301,9 @@ fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
         produce(&stage.east, "invoices", 5);
         stage.start(host).await;
 
-        stage.expect(host, "status", 0, "No action needed").await;
+        stage
+            .expect(host, "status", 0, "Finished  1 topic on west")
+            .await;
         assert_eq!(
             [
                 end_of(&stage.east, "orders"),
@@ -309,9 +311,12 @@ fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
             ],
             [100, 45]
         );
-        for verb in ["start", "switch", "failover"] {
+        for (verb, refusal) in [
+            ("switch", "is no longer mirrored"),
+            ("failover", "finish has ended"),
+        ] {
             let command = format!("{verb} --mirror east-to-west --topics orders --yes");
-            stage.expect(host, &command, 1, "finish has ended").await;
+            stage.expect(host, &command, 1, refusal).await;
         }
 
         stage.operate(host, "switch --to west --yes").await;

@@ -72,8 +72,12 @@ pub(super) async fn pair_with_a_recreated_topic(stage: &mut Stage) {
     stage.settle().await;
     stage.record_with_json(WEST, "status").await;
 
-    stage.west.change(|state| state.delete_topic("orders"));
-    stage.settle().await;
+    stage.record(WEST, "describe").await;
+    record_moves(stage, WEST, "--to west").await;
+
+    stage
+        .record(WEST, "recover --mirror east-to-west --topics orders --yes")
+        .await;
     stage.record(WEST, "status").await;
 }
 

@@ -15,14 +15,16 @@ use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::{Cluster, Metadata};
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
 
 use super::step_error::StepError;
 use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
+use crate::jobs::source_topics::topic_ids;
 
 /// The arguments that all parts and steps share.
 pub(super) struct Context {
@@ -167,6 +169,29 @@ impl Context {
     ) -> Result<(), StepError> {
         let topics = vec![Arc::clone(topic)];
         Ok(self.states.remove_notes(&self.mirror, topics, kind).await?)
+    }
+
+    /// The topics that the pair has stopped, with their ids on the clusters of this mirror.
+    pub(super) fn stopped_by_pair(&self) -> BTreeMap<Arc<str>, BySide<TopicId>> {
+        let stopped = self.pairing.as_ref().and_then(|pairing| {
+            let ids_of = |record: &TopicValue| {
+                let was_copied = !record.is_unfinished() && record.last_round_made;
+                was_copied.then(|| topic_ids(record).reversed())
+            };
+            Some(
+                pairing
+                    .records()
+                    .there?
+                    .pick_topics(&pairing.names.pair, ids_of),
+            )
+        });
+        stopped.unwrap_or_default()
+    }
+
+    /// The evidence in a listing that the source has not been wiped.
+    pub(super) fn survivor(&self, source: &Metadata) -> Survivor {
+        let pair = self.pairing.as_ref().map(|pairing| pairing.records());
+        self.states.model().survivor(&self.mirror, pair, source)
     }
 
     /// The other mirror that has the topic.

@@ -8,7 +8,9 @@ use tracing::info;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::ending::{has_ended, is_gone, waits_for_deleted_copy};
+use truemirror_domain::topics::ending::{
+    has_ended, is_gone, is_kept_copy_gone, waits_for_deleted_copy,
+};
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::cluster::{Metadata, Topics};
 
@@ -40,6 +42,8 @@ fn retain_ended(
     // copy is gone as well, and forgetting it deletes no data.
     let is_source_rebuilt = has_pair && context.source.is_replaced();
 
+    let notes = context.states.model().unmirrored(&context.mirror);
+
     records.retain(|name, record| {
         let original = match source {
             Some(listing) => Some(listing.id_of(name)),
@@ -48,7 +52,10 @@ fn retain_ended(
         let copy = destination.id_of(name);
         let first_state = context.partition(name, 0).unwrap_or_default().state;
 
+        let kept = notes.get(name).filter(|note| note.hides_records());
+
         has_ended(record, original, copy, has_pair)
+            || kept.is_some_and(|note| is_kept_copy_gone(note, copy, has_pair))
             || (has_pair && waits_for_deleted_copy(record, first_state, copy))
     });
 }
@@ -72,7 +79,7 @@ impl Endings {
 
         // An older process would not remove the records of an ended topic, so none ends during an
         // upgrade.
-        let mut records = context.records();
+        let mut records = context.states.model().all_topics(&context.mirror);
         if !context.states.all_know_notes() {
             records.clear();
         }

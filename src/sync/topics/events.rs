@@ -18,7 +18,11 @@ use super::step_error::StepError;
 /// The result of a future that the reconciler runs.
 pub(super) enum Event {
     /// A round has listed both clusters.
-    Listed(BySide<Listing>),
+    Listed {
+        listings: BySide<Listing>,
+        /// The mirrored topics that the source is known to lack.
+        absent: BTreeSet<Arc<str>>,
+    },
     StepEnded(Arc<str>, StepResult),
     /// The topic was held a while ago. If another mirror wants it too, the state topic says so by
     /// now.
@@ -38,6 +42,8 @@ pub(super) enum Event {
     RoleChangesNoted,
     /// The topics whose repair waits have had a pass of their early rescue.
     RescuePassEnded,
+    /// A look at the copies of deleted topics, or the replacement of one, has ended.
+    CopiesChecked(Checked),
     /// The sizes of the copies are measured. The next round repeats a measurement that has failed.
     Measured,
     /// The source's state topic is read to its end for the first time.
@@ -46,6 +52,19 @@ pub(super) enum Event {
     SourceStatesChanged(watch::Receiver<u64>),
     /// The source's state topic is not read any more: the process ends.
     SourceStatesClosed,
+}
+
+/// The result of a check of the copies of deleted topics, or of the replacement of one.
+#[derive(Debug, Default)]
+pub(super) struct Checked {
+    /// The topic whose replacement has ended; `None` for a check.
+    pub(super) replaced: Option<Arc<str>>,
+    /// The recreated topics whose records must be saved now.
+    pub(super) to_replace: Vec<Arc<str>>,
+    /// A copy is not read to its end yet.
+    pub(super) has_more_to_read: bool,
+    /// A topic is gone, or a request has failed.
+    pub(super) needs_round: bool,
 }
 
 impl Event {

@@ -1,12 +1,16 @@
 //! Lists the topics of both clusters for a round. Must not judge them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::side::BySide;
-use truemirror_kafka::cluster::{Cluster, Topics};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
+use truemirror_kafka::cluster::{Cluster, ClusterError, Metadata, Topics};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::events::{Event, Listing, ListingError};
@@ -20,6 +24,10 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
     if source.is_ok() {
         selector.catch_up(&context.source).await;
     }
+    let absent = match &source {
+        Ok(listing) => absent_topics(&context, listing).await,
+        Err(_) => BTreeSet::new(),
+    };
 
     // The destination comes last. A source that returns after a failover responds late, and clients
     // create topics meanwhile.
@@ -33,10 +41,48 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
         pairing.set_listings(listings.await);
     }
 
-    Event::Listed(BySide {
+    let listings = BySide {
         source,
         destination: destination.map_err(Into::into),
-    })
+    };
+    Event::Listed { listings, absent }
+}
+
+/// The mirrored topics that are missing in a `listing` of the source, and that it also calls
+/// unknown when it is asked by name.
+async fn absent_topics(context: &Context, listing: &Metadata) -> BTreeSet<Arc<str>> {
+    let model = context.states.model();
+    let mut missing = model.pick_all_topics(&context.mirror, |record| {
+        (record.desired != DesiredState::Stopped).then_some(())
+    });
+    missing.extend(context.stopped_by_pair().into_keys().map(|name| (name, ())));
+
+    let deleted = model.unmirrored_for(&context.mirror, UnmirroredCause::Deleted);
+    let missing = missing
+        .into_keys()
+        .filter(|name| listing.id_of(name).is_none() && !deleted.contains(name));
+    unknown_topics(&context.source, missing.collect())
+        .await
+        .unwrap_or_default()
+}
+
+/// The names for which a cluster answers UNKNOWN_TOPIC_OR_PARTITION.
+pub(super) async fn unknown_topics(
+    cluster: &Cluster,
+    names: Vec<Arc<str>>,
+) -> Result<BTreeSet<Arc<str>>, ClusterError> {
+    if names.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+
+    let response = cluster.refresh(Topics::Named(names.clone())).await?;
+    let is_unknown = |name: &Arc<str>| {
+        response
+            .topics
+            .get(name)
+            .is_some_and(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    };
+    Ok(names.into_iter().filter(is_unknown).collect())
 }
 
 async fn list_source(source: &Cluster, limit: Duration) -> Listing {

@@ -17,8 +17,10 @@ mod endings;
 mod events;
 mod expired;
 mod failed_over;
+mod finished_names;
 mod hand_over;
 mod hold;
+mod kept_copies;
 mod listing;
 mod others;
 mod own_configs;
@@ -45,9 +47,10 @@ mod topic;
 mod transactions;
 mod truncate;
 mod turns;
+mod unmirrored;
 mod waiting_repairs;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,9 +67,11 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::side::BySide;
 use truemirror_domain::standing::TopicClaims;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
+use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_removal::Settings;
@@ -78,6 +83,8 @@ use self::describe::count;
 use self::endings::Endings;
 use self::events::{Effect, Effects, Event, Listing, StepResult, TopicWork};
 use self::failed_over::FailedOver;
+use self::finished_names::FinishedNames;
+use self::kept_copies::KeptCopies;
 use self::role_changes::RoleChanges;
 use self::schedule::{Publication, RETRIES, SourceKnowledge, Timers};
 use self::selection::Selection;
@@ -88,6 +95,7 @@ use self::steps::StepQueue;
 use self::table::TopicTable;
 use self::topic::{FollowUp, Topic, TopicEvent};
 use self::turns::{Admission, Turns};
+use self::unmirrored::{SourceTopics, UnmirroredTopics};
 use self::waiting_repairs::WaitingRepairs;
 use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
@@ -113,6 +121,8 @@ pub struct TopicsOptions {
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before a topic is deleted.
     pub rescue: bool,
+    /// How long the copy of a deleted topic is kept; `None` for indefinitely.
+    pub keep_deleted: Option<Duration>,
     /// The most offsets to fill before the source's log start offset.
     pub prefix_limit: i64,
     /// The name of the state topic. The source has one too if it is the destination of other
@@ -187,6 +197,9 @@ struct TopicReconciler {
     role_changes: RoleChanges,
     waiting_repairs: WaitingRepairs,
     endings: Endings,
+    unmirrored: UnmirroredTopics,
+    finished_names: FinishedNames,
+    kept_copies: KeptCopies,
     deletion: Deletion,
     schedule: Timers,
     steps: StepQueue,
@@ -220,6 +233,7 @@ impl TopicReconciler {
                 mirror: Arc::clone(&mirror.mirror),
                 on_divergence: options.on_divergence,
                 rescue: options.rescue,
+                keep_deleted: options.keep_deleted,
                 replication_factor: options.replication_factor,
                 prefix_limit: options.prefix_limit,
                 config_exclude: options.config_exclude,
@@ -240,6 +254,7 @@ impl TopicReconciler {
         Self {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
             waiting_repairs: WaitingRepairs::new(mirror.refresh_interval),
+            kept_copies: KeptCopies::new(mirror.refresh_interval),
             mirror,
             context,
             compared: options.compared,
@@ -252,6 +267,8 @@ impl TopicReconciler {
             turns: Turns::default(),
             role_changes: RoleChanges::default(),
             endings: Endings::default(),
+            unmirrored: UnmirroredTopics::default(),
+            finished_names: FinishedNames::default(),
             deletion: Deletion::default(),
             schedule: Timers::new(),
             steps: StepQueue::default(),
@@ -270,6 +287,7 @@ impl TopicReconciler {
         let model = self.context.states.model().clone();
         let mut records = model.watch();
         let mut loaded = self.context.states.watch_loaded();
+        let mut source_leaders = self.context.source.watch();
         let mut takes_holds = true;
         let mut coordinates = false;
         let mut is_model_loaded = false;
@@ -301,6 +319,7 @@ impl TopicReconciler {
                     // A check reads all topics, and each new topic changes the states.
                     check_pause = (begun.elapsed() * 10).clamp(CHECK_PAUSE, LONGEST_CHECK_PAUSE);
                 }
+                Ok(()) = source_leaders.changed() => self.on_source_leaders(),
                 () = sleep_until(publish_at), if self.has_unpublished => self.publish(),
                 // Rounds can do nothing until the state topic is loaded.
                 () = model.until_loaded(), if !is_model_loaded => {
@@ -328,6 +347,27 @@ impl TopicReconciler {
         let held = self.context.pick(|record| record.is_held().then_some(()));
         if !held.is_empty() {
             self.context.source.expect_topics();
+        }
+    }
+
+    /// The data path refreshes the metadata when a fetch fails. If that shows the deletion of a
+    /// topic, the next round need not wait for its time.
+    fn on_source_leaders(&mut self) {
+        let leaders = self.context.source.leaders();
+        let is_lost = |(name, topic): (&Arc<str>, &Topic)| {
+            topic.is_held() && {
+                let listed = leaders
+                    .topics
+                    .get(name)
+                    .filter(|listed| !listed.partitions.is_empty());
+                is_gone(
+                    topic.entry().source_topic_id,
+                    listed.map(|listed| listed.topic_id),
+                )
+            }
+        };
+        if self.topics.iter().any(is_lost) {
+            self.schedule.retry();
         }
     }
 
@@ -405,7 +445,7 @@ impl TopicReconciler {
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
         let may_publish_later = event.is_progress_of_topic();
         match event {
-            Event::Listed(listings) => self.on_listings(&listings)?,
+            Event::Listed { listings, absent } => self.on_listings(&listings, &absent)?,
             Event::StepEnded(name, result) => self.on_step_ended(&name, result),
             Event::Claimed(name, hold) => {
                 if let Some(topic) = self.topics.get_mut(&name) {
@@ -438,6 +478,11 @@ impl TopicReconciler {
             Event::RescuePassEnded => {
                 self.waiting_repairs.on_pass_ended();
                 // Further partitions can have begun to wait meanwhile.
+                self.schedule.check_after(CHECK_PAUSE);
+            }
+            Event::CopiesChecked(checked) => {
+                self.kept_copies
+                    .on_checked(&self.context, checked, &mut self.effects);
                 self.schedule.check_after(CHECK_PAUSE);
             }
             Event::Measured => {}
@@ -489,12 +534,22 @@ impl TopicReconciler {
             .topics
             .iter()
             .any(|(name, topic)| !topic.is_held() && !stands_by(name));
-        if has_waiting_topic {
+
+        // The record of a stopped topic may have ended together with that of the pair.
+        let has_pair_ended_topic =
+            self.context.pairing.as_ref().is_some_and(|pairing| {
+                !pairing.records().noted_by_pair(NoteKind::Ended).is_empty()
+            });
+        if has_waiting_topic || has_pair_ended_topic {
             self.schedule.retry();
         }
     }
 
-    fn on_listings(&mut self, listings: &BySide<Listing>) -> Result<(), TopicsError> {
+    fn on_listings(
+        &mut self,
+        listings: &BySide<Listing>,
+        absent: &BTreeSet<Arc<str>>,
+    ) -> Result<(), TopicsError> {
         let BySide {
             source,
             destination,
@@ -538,12 +593,14 @@ impl TopicReconciler {
             .seed(context, |name| self.selection.includes(context, name));
         self.failed_over.update(context);
         self.effects.extend(self.selection.stop_excluded(context));
+        self.kept_copies.on_listed(None);
 
         match (source, destination) {
             (Ok(source), Ok(destination)) => {
-                self.reconcile_all(source, destination);
+                self.reconcile_all(source, absent, destination);
             }
             (Err(_), Ok(destination)) => {
+                self.review_unmirrored(None, destination);
                 self.take_destination(None, destination);
                 self.schedule.retry();
             }
@@ -556,6 +613,7 @@ impl TopicReconciler {
                 *name == self.context.state_topic
                     || (self.topics.get(name).is_some()
                         && self.context.desired(name) != DesiredState::Stopped)
+                    || self.topics.is_set_aside(name)
                     || self.context.rival(name).is_some()
             });
         }
@@ -586,7 +644,32 @@ impl TopicReconciler {
         }));
     }
 
-    fn reconcile_all(&mut self, source: &Metadata, destination: &Metadata) {
+    fn review_unmirrored(&mut self, source: Option<SourceTopics<'_>>, destination: &Metadata) {
+        self.unmirrored.review(
+            &self.context,
+            &self.selection,
+            source,
+            destination,
+            &mut self.effects,
+        );
+        self.set_aside_unmirrored();
+    }
+
+    /// True if the topics that are set aside have changed.
+    fn set_aside_unmirrored(&mut self) -> bool {
+        let context = &self.context;
+        let topics = self.unmirrored.set_aside(context);
+        self.topics.set_aside(context, topics, |name| {
+            self.selection.includes(context, name)
+        })
+    }
+
+    fn reconcile_all(
+        &mut self,
+        source: &Arc<Metadata>,
+        absent: &BTreeSet<Arc<str>>,
+        destination: &Metadata,
+    ) {
         let context = &Arc::clone(&self.context);
         let checked = match &source.cluster_id {
             Some(cluster_id) => self.source_id.check(context, cluster_id, source),
@@ -615,10 +698,31 @@ impl TopicReconciler {
             return self.schedule.retry();
         }
 
+        self.review_unmirrored(
+            Some(SourceTopics {
+                listing: source,
+                absent,
+            }),
+            destination,
+        );
+        self.kept_copies.on_listed(Some(Arc::clone(source)));
+        if context.coordinates() {
+            let listings = BySide {
+                source: &**source,
+                destination,
+            };
+            self.finished_names
+                .review(context, &self.selection, listings, &mut self.effects);
+        }
+
         self.take_destination(Some(source), destination);
         self.turns.round_started(context);
         for (name, original) in &source.topics {
+            let is_held_back =
+                self.unmirrored.holds_back_new_topics() && context.record(name).is_none();
             if self.selection.reconciles(context, name, source)
+                && !is_held_back
+                && !self.topics.is_set_aside(name)
                 && !self.endings.has(context, name)
                 && original.error.is_none()
                 && !original.partitions.is_empty()
@@ -627,7 +731,9 @@ impl TopicReconciler {
             }
         }
         self.turns.round_ended(context, &mut self.effects);
-        self.topics.on_missed(context, source, &mut self.effects);
+        let awaits_note = |name: &str| self.unmirrored.awaits_note(name);
+        self.topics
+            .on_missed(context, source, awaits_note, &mut self.effects);
 
         self.is_known = true;
         self.set_metadata_topics();
@@ -731,8 +837,14 @@ impl TopicReconciler {
             self.schedule.check_after(CHECK_PAUSE);
             self.publish();
         }
+        if self.topics.is_seeded() && self.set_aside_unmirrored() {
+            self.schedule.round_within(Duration::ZERO);
+            self.publish();
+        }
+
         let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
         if context.coordinates() {
+            self.kept_copies.check(context, &mut self.effects);
             self.role_changes
                 .check(context, &self.topics, plan.as_ref(), &mut self.effects);
             self.waiting_repairs
@@ -804,6 +916,9 @@ impl TopicReconciler {
             if !topic.is_ready() && !matches!(topic.entry().gate, TopicGate::Failed { .. }) {
                 return None;
             }
+            if self.topics.is_set_aside(name) {
+                return None;
+            }
 
             let mut entry = topic.entry().clone();
             entry.refused = entry.refused.filter(|refused| {
@@ -854,7 +969,12 @@ impl TopicReconciler {
             .chain(state_topic);
         self.context.source.set_topics(at_source);
 
-        let at_destination = self.topics.names(Topic::is_ready);
+        let kept_copies = self
+            .context
+            .states
+            .model()
+            .hidden_topics(&self.context.mirror);
+        let at_destination = self.topics.names(Topic::is_ready).chain(kept_copies);
         self.context.destination.set_topics(at_destination);
     }
 }

@@ -56,7 +56,7 @@ use crate::jobs::polls::{PAUSES, Polls};
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process
 /// or a lost connection.
-const DRAIN: Duration = Duration::from_secs(1);
+pub(super) const DRAIN: Duration = Duration::from_secs(1);
 
 /// How long the destination may take to delete a topic. After that, the step is retried.
 const GONE_DEADLINE: Duration = Duration::from_secs(15);

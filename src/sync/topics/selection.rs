@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tracing::{info, warn};
+use tracing::warn;
 use truemirror_config::{OnUnselected, TopicFilter};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::shard::TopicChange;
@@ -20,8 +20,6 @@ pub(super) struct Selection {
     selector: TopicSelector,
     earlier: Vec<TopicFilter>,
     on_unselected: OnUnselected,
-    /// The log says already which topics outside of the configuration stay as they are.
-    logged: bool,
 }
 
 impl Selection {
@@ -34,7 +32,6 @@ impl Selection {
             selector,
             earlier,
             on_unselected,
-            logged: false,
         }
     }
 
@@ -55,6 +52,10 @@ impl Selection {
                 .is_some_and(|record| record.is_unfinished()),
             selection => selection.is_selected(),
         }
+    }
+
+    pub(super) const fn on_unselected(&self) -> OnUnselected {
+        self.on_unselected
     }
 
     /// True for a recorded topic that this process looks after. Its origin does not matter:
@@ -85,35 +86,34 @@ impl Selection {
                 .any(|filter| filter.matches(name) && filter.prefix == self.filter().prefix)
     }
 
+    /// True for a recorded topic that the configuration does not select. A topic with another
+    /// prefix is the result of a mistake, which halts the whole mirror.
+    pub(super) fn is_outside(&self, name: &str) -> bool {
+        !self.filter().matches(name) && name.starts_with(self.filter().prefix.text())
+    }
+
+    /// True for such a topic, unless it is about to be stopped.
+    pub(super) fn keeps_unselected(&self, name: &str) -> bool {
+        self.is_outside(name) && !self.is_excluded(name)
+    }
+
     /// Stops topics that the configuration does not include any more, as an operator would.
-    pub(super) fn stop_excluded(&mut self, context: &Context) -> Option<Effect> {
+    pub(super) fn stop_excluded(&self, context: &Context) -> Option<Effect> {
         if !context.coordinates() {
             return None;
         }
 
-        let mut outside = context.records();
-        outside.retain(|name, topic| {
-            topic.desired != DesiredState::Stopped && !self.filter().matches(name)
-        });
-        let (excluded, left): (Vec<_>, Vec<_>) =
-            outside.into_keys().partition(|name| self.is_excluded(name));
-
-        let states = context.states.clone();
-        let mirror = Arc::clone(&context.mirror);
-        if !left.is_empty() && !self.logged {
-            self.logged = true;
-            let message = "mirror.topics does not select these topics, so they are not being \
-                           mirrored. They stay read-only on the destination: select them again to \
-                           continue, or make them writable with truemirror stop";
-            match self.on_unselected {
-                OnUnselected::Keep => warn!(%mirror, topics = ?left, "{message}"),
-                OnUnselected::Stop => info!(%mirror, topics = ?left, "{message}"),
-            }
-        }
-
+        let unstopped = context.states.model().unstopped_topics(&context.mirror);
+        let excluded: Vec<_> = unstopped
+            .into_iter()
+            .filter(|name| self.is_excluded(name))
+            .collect();
         if excluded.is_empty() {
             return None;
         }
+
+        let states = context.states.clone();
+        let mirror = Arc::clone(&context.mirror);
         Some(Effect::run(async move {
             let name = Arc::clone(&mirror);
             let topics = excluded.clone();

@@ -2,13 +2,13 @@
 //! state of a topic: `topic` does.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
 use truemirror_domain::failback::recreate::divergence;
 use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
+use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue, TopicValue};
 use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
@@ -21,6 +21,8 @@ pub(super) struct TopicTable {
     topics: BTreeMap<Arc<str>, Topic>,
     /// The topics that the state topic lists were added.
     seeded: bool,
+    /// The topics that are no longer mirrored. The table has one only until its step has ended.
+    set_aside: BTreeSet<Arc<str>>,
 }
 
 impl TopicTable {
@@ -74,7 +76,47 @@ impl TopicTable {
             )
         };
         self.seeded = true;
+        self.add_recorded(context, records, &states, is_ours)
+    }
 
+    pub(super) fn is_set_aside(&self, name: &str) -> bool {
+        self.set_aside.contains(name)
+    }
+
+    /// Removes the topics that are no longer mirrored, and adds those that are mirrored or stopped
+    /// again. True if these topics have changed.
+    pub(super) fn set_aside(
+        &mut self,
+        context: &Context,
+        topics: BTreeSet<Arc<str>>,
+        is_ours: impl Fn(&Arc<str>) -> bool,
+    ) -> bool {
+        for name in &topics {
+            self.remove_idle(name);
+        }
+        if topics == self.set_aside {
+            return false;
+        }
+
+        let before = std::mem::replace(&mut self.set_aside, topics);
+        let returned = before.difference(&self.set_aside);
+        let records: BTreeMap<_, _> = returned
+            .filter_map(|name| Some((Arc::clone(name), context.record(name)?)))
+            .collect();
+        if !records.is_empty() {
+            let states = context.states.model().partitions_of(&context.mirror);
+            self.add_recorded(context, records, &states, is_ours);
+        }
+        true
+    }
+
+    fn add_recorded(
+        &mut self,
+        context: &Context,
+        records: BTreeMap<Arc<str>, TopicValue>,
+        states: &States,
+        is_ours: impl Fn(&Arc<str>) -> bool,
+    ) -> bool {
         let count_before = self.topics.len();
         for (name, record) in records {
             if record.claim != Some(Claim::First)
@@ -82,7 +124,7 @@ impl TopicTable {
                 && is_ours(&name)
                 && !self.topics.contains_key(&name)
             {
-                let failed = failed_partitions(&states, &context.mirror, &name);
+                let failed = failed_partitions(states, &context.mirror, &name);
                 let topic = Topic::recorded(&name, &record, failed);
                 self.topics.insert(name, topic);
             }
@@ -102,10 +144,11 @@ impl TopicTable {
         &mut self,
         context: &Arc<Context>,
         source: &Metadata,
+        is_explained: impl Fn(&str) -> bool,
         effects: &mut Effects,
     ) {
         self.topics.retain(|name, topic| {
-            if source.topics.contains_key(name) {
+            if source.topics.contains_key(name) || is_explained(name) {
                 return true;
             }
             if !topic.is_ready() && !topic.is_begun(context) {

@@ -54,6 +54,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         replication_factor: -1,
         on_divergence: OnDivergence::Fail,
         rescue: true,
+        keep_deleted: None,
         prefix_limit: 0,
         state_topic: "__mirror_state".into(),
         fingerprint: 1,
@@ -77,11 +78,16 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
 /// A round in which the source has the first topics and the destination the others, each with one
 /// partition.
 fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
-    let listed = Event::Listed(BySide {
+    let listings = BySide {
         source: cluster("source", at_source),
         destination: cluster("destination", at_destination),
-    });
-    reconciler.handle(listed).unwrap();
+    };
+    reconciler
+        .handle(Event::Listed {
+            listings,
+            absent: BTreeSet::new(),
+        })
+        .unwrap();
 }
 
 fn cluster(id: &str, topics: &[&str]) -> Listing {
@@ -199,11 +205,16 @@ async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
     let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);
     let silent = Err(ListingError::Silent);
-    let listed = Event::Listed(BySide {
+    let listings = BySide {
         source: silent,
         destination: cluster("destination", &["t", "new"]),
-    });
-    reconciler.handle(listed).unwrap();
+    };
+    reconciler
+        .handle(Event::Listed {
+            listings,
+            absent: BTreeSet::new(),
+        })
+        .unwrap();
     let is_ready = |name| reconciler.topics.get(name).unwrap().is_ready();
     assert!(is_ready("t") && !is_ready("new"));
 }

@@ -9,7 +9,7 @@ use tracing::{debug, info, warn};
 use truemirror_coordinator::{Pairing, StartedBy, TurnError};
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, WaitCause};
-use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::names::abridged;
 use truemirror_domain::standing::Standing;
 use truemirror_domain::types::TopicId;
@@ -33,6 +33,8 @@ pub(super) enum Admission {
 pub(super) struct Turns {
     /// The plan of the last round.
     planned: BTreeMap<Arc<str>, TopicPlan>,
+    /// The topics that the same plan leaves out.
+    unmirrored: BTreeMap<Arc<str>, Direction>,
     /// The topics that this round claims.
     due: Vec<Arc<str>>,
     /// The topics that waited for an operator in the round before.
@@ -51,7 +53,9 @@ pub(super) struct Turns {
 impl Turns {
     pub(super) fn round_started(&mut self, context: &Context) {
         let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
-        self.planned = plan.map(|plan| plan.topics).unwrap_or_default();
+        (self.planned, self.unmirrored) = plan
+            .map(|plan| (plan.topics, plan.unmirrored))
+            .unwrap_or_default();
     }
 
     /// Takes a topic of the source's listing, with its id at the destination.
@@ -64,6 +68,9 @@ impl Turns {
         // A round has a finished topic only until its stop is complete.
         if context.pairing.is_none() || context.states.model().is_finished(&context.mirror, name) {
             return Admission::Reconcile;
+        }
+        if self.unmirrored.contains_key(name) {
+            return Admission::Forget;
         }
         let Some(planned) = self.planned.get(name) else {
             return Admission::Wait;

@@ -119,6 +119,10 @@ wire_struct! {
         refresh_interval_ms: i64 [0..],
         partitions: Vec<DescribedCopy> [0..],
     }
+    tagged {
+        /// The topics that are no longer mirrored, and whose copies a failover can make active.
+        0 => unmirrored_topics: Vec<Arc<str>> [0..],
+    }
 }
 
 wire_struct! {

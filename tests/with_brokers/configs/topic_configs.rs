@@ -25,7 +25,7 @@ use crate::support::producer::{TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{on_answer, position};
 use crate::support::settings::Settings;
-use crate::support::status::{wait_failed, wait_rounds};
+use crate::support::status::wait_rounds;
 use crate::support::steps::{arrives, end, produce, start, wait_in};
 
 /// Api keys.
@@ -484,7 +484,7 @@ async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_m
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
 
     proxy.clear();
-    wait_failed(&mut daemon, &topic, 0, &["topic id changed"]).await;
+    daemon.wait_logged(&["deleted and recreated", &topic]).await;
     operator(&mut daemon, "stop", &topic).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_has(destination, &topic, &own).await;

@@ -174,6 +174,7 @@ impl Topics {
             replication_factor,
             on_divergence: OnDivergence::Fail,
             rescue: true,
+            keep_deleted: None,
             prefix_limit: 0,
             state_topic: "__mirror_state".into(),
             last_round: None,
@@ -500,28 +501,32 @@ async fn patterns_mean_whole_names_and_internal_topics_are_never_mirrored() {
 }
 
 #[tokio::test]
-async fn a_source_topic_that_is_deleted_or_another_now_is_failed_for_good() {
+async fn deleted_and_recreated_topics_are_set_aside_until_the_last_topic_is_lost() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("lost");
-    let deleted = format!("{prefix}-deleted");
-    let recreated = format!("{prefix}-recreated");
-    for topic in [&deleted, &recreated] {
+    let names = ["deleted", "recreated", "last"].map(|name| format!("{prefix}-{name}"));
+    let [deleted, recreated, last] = &names;
+    for topic in &names {
         source.create_topic(topic, 1, 1, &[]).await;
     }
     let mut topics = Topics::start(source, destination, &[&format!("{prefix}-.*")]);
-    topics.unheld(&deleted).await;
-    topics.unheld(&recreated).await;
-    source.delete_topic(&deleted).await;
-    source.delete_topic(&recreated).await;
-    source.create_topic(&recreated, 1, 1, &[]).await;
-    let (reason, permanent) = topics.failed(&deleted).await;
+    for topic in &names {
+        topics.unheld(topic).await;
+        topics.hold(topic).await;
+    }
+
+    source.delete_topic(deleted).await;
+    source.delete_topic(recreated).await;
+    source.create_topic(recreated, 1, 1, &[]).await;
+    let has_only_last = |set: &TopicSet| set.topics.keys().map(AsRef::as_ref).eq([last.as_str()]);
+    topics.until("one topic is left", has_only_last).await;
+
+    source.delete_topic(last).await;
+    let (reason, permanent) = topics.failed(last).await;
     assert!(permanent && reason.contains("its copy is kept"), "{reason}");
-    let (reason, permanent) = topics.failed(&recreated).await;
-    assert!(
-        permanent && (reason.contains("topic id changed from") || reason.contains("was deleted")),
-        "{reason}"
-    );
-    assert_eq!(destination.partitions(&deleted).await.unwrap().len(), 1);
+    for topic in &names {
+        assert_eq!(destination.partitions(topic).await.unwrap().len(), 1);
+    }
     topics.end().await;
 }
 

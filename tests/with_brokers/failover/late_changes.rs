@@ -164,10 +164,16 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
     }
     reconfigure(&daemon, mistype);
     daemon
-        .wait_logged(&["WARN", "truemirror stop", &topic])
+        .wait_logged(&["WARN", "truemirror failover --topics", &topic])
         .await;
-    let described = done(&mut daemon, &["describe", "--mirror", "test"]).await;
-    assert!(described.contains("does not select"), "{described}");
+    let status = operate(&mut daemon, &["status"]).await;
+    let printed = text(&status.stdout);
+    assert!(
+        printed.contains("not selected by mirror.topics"),
+        "{printed}"
+    );
+    assert!(printed.contains("selects none of the topics"), "{printed}");
+    assert_eq!(status.status.code(), Some(4), "{printed}");
     produce(source, &topic, 0, &records(2, 5)).await;
     reconfigure(&daemon, |_| keeping);
     arrives(source, destination, &[&topic]).await;

@@ -11,15 +11,16 @@ use crate::eventually;
 use crate::support::daemon::{Daemon, config, series};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::operate::operate;
 use crate::support::pairs::{proxied_pair, three_destinations};
 use crate::support::poll_until;
 use crate::support::process::{cpu_time, open_files, resident_bytes};
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::settings::Settings;
 use crate::support::status::{
-    Progress, count, is_in, partition, partitions, scaled, wait_failed, wait_mirrored,
+    Progress, count, is_in, partition, partitions, scaled, wait_mirrored,
 };
-use crate::support::steps::{all_flow, arrives, produce, reconfigure, start};
+use crate::support::steps::{all_flow, arrives, produce, restart, start};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_partition_counts_for_itself() {
@@ -49,7 +50,7 @@ async fn every_partition_counts_for_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_longer_mirrored_has_no_series() {
+async fn a_deleted_topic_has_no_series() {
     let (source, destination) = shared_pair().await;
     let kept = unique("topic-kept");
     let removed = unique("topic-removed");
@@ -59,20 +60,16 @@ async fn what_is_no_longer_mirrored_has_no_series() {
     }
     let mut daemon = start(source, destination, &[&kept, &removed]);
     arrives(source, destination, &[&kept, &removed]).await;
-    // Its copy is kept, so it is still a partition of the mirror, and says so.
+
     source.delete_topic(&removed).await;
-    wait_failed(&mut daemon, &removed, 0, &["deleted", "kept"]).await;
-    let labels = [("topic", removed.as_str())];
-    daemon
-        .wait_metric("truemirror_partition_state", &labels, 7.0)
-        .await;
+    eventually!(
+        "the series of the deleted topic are gone",
+        [text = daemon.metrics().await.unwrap()],
+        text.contains(&kept) && !text.contains(&removed)
+    );
     assert_eq!(ends_of(destination, &removed).await, (0, 10));
-    // Out of the configuration: nothing of it is left.
-    daemon.terminate().await;
-    reconfigure(&daemon, |file| {
-        file.set_list("mirror.topics.include", &[&kept])
-    });
-    daemon.start_again();
+
+    restart(&mut daemon).await;
     wait_mirrored(&mut daemon, &kept, 0).await;
     let text = daemon.metrics().await.unwrap();
     assert!(!text.contains(&removed), "{text}");
@@ -187,10 +184,12 @@ async fn with_nothing_to_copy_there_are_few_requests_and_little_work() {
     }
     assert_quiet(&daemon, source, destination, "idle").await;
     source.delete_topic(&deleted).await;
-    for index in 0..2 {
-        wait_failed(&mut daemon, &deleted, index, &["deleted"]).await;
-    }
-    assert_quiet(&daemon, source, destination, "one topic FAILED").await;
+    eventually!(
+        "the copy has been checked",
+        [status = operate(&mut daemon, &["status"]).await],
+        String::from_utf8_lossy(&status.stdout).contains("keep_deleted is not set")
+    );
+    assert_quiet(&daemon, source, destination, "one topic deleted").await;
     produce(source, &idle, 0, &records(2, 10)).await;
     arrives(source, destination, &[&idle]).await;
 }
@@ -222,6 +221,7 @@ async fn assert_quiet(
     for proxy in &proxies {
         let counts = proxy.all_requests();
         let rate = counts.values().sum::<u64>() as f64 / took.as_secs_f64();
+        println!("{what}: {rate:.2} requests per second: {counts:?}");
         assert!(
             rate <= 4.0,
             "{what}: {rate} requests per second: {counts:?}"

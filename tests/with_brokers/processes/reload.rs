@@ -278,7 +278,9 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
         file.set_list("mirror.topics.exclude", &[&left])
     });
     daemon.start_again();
-    daemon.wait_logged(&["INFO", "stay read-only", &left]).await;
+    daemon
+        .wait_logged(&["INFO", "stays read-only", &left])
+        .await;
     produce(source, &left, 0, &records(2, 20)).await;
     produce(source, &kept, 0, &records(2, 20)).await;
     arrives(source, destination, &[&kept]).await;

@@ -36,6 +36,7 @@ use crate::support::operate::{
 };
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
+use crate::support::process::signal;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Mode, Replace, Rule};
 use crate::support::raw::{FETCH, on_records_with, position, produce_raw};
@@ -377,7 +378,7 @@ async fn a_destination_that_was_made_anew_is_copied_from_the_beginning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_deleted_or_made_anew_at_the_source_fail_for_good() {
+async fn all_topics_stay_failed_if_the_source_has_lost_them_at_once() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
     let deleted = format!("{prefix}-deleted");
@@ -391,17 +392,17 @@ async fn topics_deleted_or_made_anew_at_the_source_fail_for_good() {
     for topic in [&deleted, &anew] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
+
+    // A running process could see the first deletion alone, which is an ordinary one.
+    let pid = daemon.pid().unwrap();
+    signal(pid, "STOP");
     source.delete_topic(&deleted).await;
     source.delete_topic(&anew).await;
     source.create_topic(&anew, 1, 1, &[]).await;
     produce(source, &anew, 0, &records(2, 10)).await;
+    signal(pid, "CONT");
+
     wait_failed(&mut daemon, &deleted, 0, &["deleted", "kept"]).await;
-    let why = wait_failed(&mut daemon, &anew, 0, &[]).await;
-    // The new one may not have been there yet at the first look after the old one was gone.
-    assert!(
-        why.contains("topic id changed") || why.contains("was deleted"),
-        "{why}"
-    );
     for round in 0..2 {
         if round > 0 {
             restart(&mut daemon).await;

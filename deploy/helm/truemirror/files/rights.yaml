@@ -16,6 +16,8 @@
 - {when: Repair, resource: AllTransactionalIds, source: [], destination: [Describe]}
 - {when: Rescue, resource: RescueTopics, source: [], destination: [Create, Write, Read, Describe]}
 - {when: Recreation, resource: RescueTopics, source: [], destination: [Create]}
+- {when: KeepDeleted, resource: RescueTopics, source: [], destination: [Create, Write, Read, Delete, Describe]}
+- {when: KeepDeleted, resource: AllGroups, source: [], destination: [Describe]}
 - {when: Takeover, resource: Cluster, source: [], destination: [Describe, Alter, ClusterAction, DescribeConfigs]}
 - {when: Takeover, resource: AllTopics, source: [], destination: [Describe]}
 - {when: Switch, resource: Cluster, source: [Alter], destination: [Alter]}

@@ -51,6 +51,7 @@ PREFIX* or *. Strimzi 0.49 has Kafka 4, so the rights for older versions never a
   "Repair" (ne $repair "fail")
   "Rescue" (and (ne $repair "fail") (ne (toString ($mirror.policy).rescue) "false"))
   "Recreation" (eq $repair "recreate")
+  "KeepDeleted" ($mirror.policy).keep_deleted
   "Takeover" $takesOver
   "Switch" (has "switch" $work)
   "Replay" (has "replay" $work)

@@ -174,16 +174,28 @@ pub struct Plan {
     pub link: Link,
     /// The cluster of the topics that have no direction of their own.
     pub new_topics: Direction,
-    /// Has no finished topic, so such a topic gets no act and no [`Standby`].
+    /// Has no topic that is no longer mirrored, so such a topic gets no act and no [`Standby`].
     pub topics: BTreeMap<Arc<str>, TopicPlan>,
-    /// The finished topics with their active clusters.
-    finished: BTreeMap<Arc<str>, Side>,
+    /// The topics that are no longer mirrored, with the directions that their records give them.
+    pub unmirrored: BTreeMap<Arc<str>, Direction>,
+    /// The unmirrored topics that applications still use, with their active clusters.
+    unmirrored_in_use: BTreeMap<Arc<str>, Side>,
+    /// The proof that applications use no topic on the destination.
+    pub standby: Option<Standby>,
     /// The commands of the pair that this site must store. Otherwise a restart during an outage
     /// would forget them, and the next failover would be a conflict.
     pub updates: Vec<Update>,
 }
 
 impl Plan {
+    /// The direction of any topic, even if it is no longer mirrored.
+    pub fn direction_of(&self, name: &str) -> Direction {
+        let planned = self.topics.get(name).map(|topic| topic.direction);
+        planned
+            .or_else(|| self.unmirrored.get(name).copied())
+            .unwrap_or_default()
+    }
+
     /// The topics that have this direction, or are about to get it.
     pub fn topics_at(&self, direction: Direction) -> impl Iterator<Item = &Arc<str>> {
         let topics = self.topics.iter();
@@ -198,7 +210,7 @@ impl Plan {
             source: topics_at(Direction::Source),
             destination: topics_at(Direction::Destination),
         };
-        ActiveTopics::new(by_side, self.finished.clone())
+        ActiveTopics::new(by_side, self.unmirrored_in_use.clone())
     }
 
     /// True if the mirror would begin with this topic of the source, which can be newer than the
@@ -208,7 +220,7 @@ impl Plan {
             Some(topic) if !topic.awaits_listing() => {
                 matches!(topic.act, Act::Claim | Act::Copy) && !topic.phase_of_pair.has_turn()
             }
-            _ if self.link == Link::Unreadable => false,
+            _ if self.link == Link::Unreadable || self.unmirrored.contains_key(name) => false,
             _ => match self.new_topics {
                 Direction::Source | Direction::Open => true,
                 Direction::Destination => self.topics_at(Direction::Source).next().is_some(),
@@ -253,10 +265,16 @@ struct Pair<'s> {
 /// The direction, the next act and the permissions of each topic in the snapshot.
 pub fn plan(snapshot: &Snapshot) -> Plan {
     let new_topics = Positions::of_new_topics(snapshot);
-    let topics: Vec<Topic<'_>> = snapshot
+    let all_topics: Vec<Topic<'_>> = snapshot
         .topics
         .values()
         .map(|facts| Topic::new(facts, &new_topics, snapshot))
+        .collect();
+
+    // A finished topic was part of a migration, so it still says where the applications are.
+    let topics: Vec<&Topic<'_>> = all_topics
+        .iter()
+        .filter(|topic| topic.facts.finished_on.is_some() || !topic.is_unmirrored())
         .collect();
 
     let pair = Pair {
@@ -266,7 +284,9 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         is_source_active: topics
             .iter()
             .any(|topic| topic.in_use() == Direction::Source),
-        is_destination_active: topics.iter().any(Topic::may_be_used_at_destination),
+        is_destination_active: topics
+            .iter()
+            .any(|topic| topic.may_be_used_at_destination()),
         may_have_lost_command: topics
             .iter()
             .any(|topic| topic.lost_records_at == Some(Side::Destination)),
@@ -279,12 +299,17 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         link: snapshot.link,
         new_topics: pair.new_direction,
         topics: BTreeMap::new(),
-        finished: BTreeMap::new(),
+        unmirrored: BTreeMap::new(),
+        unmirrored_in_use: BTreeMap::new(),
+        standby: pair.standby(),
         updates: Vec::from_iter(pair.update(&topics)),
     };
-    for (name, topic) in snapshot.topics.keys().zip(&topics) {
-        if let Some(active) = topic.facts.finished_on {
-            plan.finished.insert(Arc::clone(name), active);
+    for (name, topic) in snapshot.topics.keys().zip(&all_topics) {
+        if topic.is_unmirrored() {
+            plan.unmirrored.insert(Arc::clone(name), topic.recorded);
+            let active = topic.facts.finished_on.or_else(|| topic.in_use().side());
+            plan.unmirrored_in_use
+                .extend(active.map(|side| (Arc::clone(name), side)));
             continue;
         }
         plan.topics.insert(Arc::clone(name), topic.plan(&pair));
@@ -311,10 +336,10 @@ fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
 fn direction_of_new_topics(
     snapshot: &Snapshot,
     positions: &Positions,
-    topics: &[Topic<'_>],
+    topics: &[&Topic<'_>],
 ) -> Direction {
     let recorded = positions.direction();
-    let of_all_topics = only_side(topics.iter().map(Topic::in_use));
+    let of_all_topics = only_side(topics.iter().map(|topic| topic.in_use()));
 
     // A conflict of single topics says nothing about the others.
     let has_conflict = topics
@@ -325,13 +350,17 @@ fn direction_of_new_topics(
     }
 
     // The applications have moved, be it with one command or topic by topic.
-    if of_all_topics != Direction::Open && topics.iter().any(Topic::was_moved) {
+    if of_all_topics != Direction::Open && topics.iter().any(|topic| topic.was_moved()) {
         return of_all_topics;
     }
 
     // Version 0.3.0 records a command for all topics only in the topics. A later command for all
     // topics would have turned them.
-    let imported = only_side(topics.iter().map(Topic::of_unrecorded_command_for_all));
+    let imported = only_side(
+        topics
+            .iter()
+            .map(|topic| topic.of_unrecorded_command_for_all()),
+    );
     if imported != Direction::Open {
         return imported;
     }
@@ -348,7 +377,7 @@ fn direction_of_new_topics(
 }
 
 /// The cluster that clients used when the pair began.
-fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
+fn first_start(snapshot: &Snapshot, topics: &[&Topic<'_>]) -> Direction {
     let first_turns = || topics.iter().filter(|topic| !topic.was_moved());
     let is_copied_from = |side| first_turns().any(|topic| topic.in_use() == side);
 
@@ -378,8 +407,16 @@ fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
 }
 
 impl Pair<'_> {
+    fn standby(&self) -> Option<Standby> {
+        let is_standby = self.snapshot.link != Link::Unreadable
+            && self.new_direction == Direction::Source
+            && !self.is_destination_active
+            && !self.may_have_lost_command;
+        is_standby.then_some(Standby(()))
+    }
+
     /// The standby of new topics records that it is one.
-    fn update(&self, topics: &[Topic<'_>]) -> Option<Update> {
+    fn update(&self, topics: &[&Topic<'_>]) -> Option<Update> {
         let positions = &self.new_topics;
         if self.snapshot.link == Link::Unreadable || self.new_direction != Direction::Source {
             return None;
@@ -388,7 +425,7 @@ impl Pair<'_> {
         // A listing that is older than a topic lacks it, just as it lacks a deleted one. So all
         // topics only seem to have moved while the pair still copies such a topic.
         let is_unlisted_original =
-            |topic: &Topic<'_>| topic.is_theirs() && topic.facts.destination.log == Log::Absent;
+            |topic: &&Topic<'_>| topic.is_theirs() && topic.facts.destination.log == Log::Absent;
         if positions.direction() == Direction::Destination
             && topics.iter().any(is_unlisted_original)
         {
@@ -443,6 +480,18 @@ impl<'s> Topic<'s> {
         }
     }
 
+    /// The note of the other site can be outdated, so it does not end a turn of this mirror.
+    fn is_unmirrored(&self) -> bool {
+        let Positions { ours, theirs, .. } = self.positions;
+        let facts = self.facts;
+        let is_left_by_pair =
+            facts.source.is_unmirrored || (facts.is_deselected && !theirs.phase.is_unfinished());
+
+        facts.finished_on.is_some()
+            || facts.destination.is_unmirrored
+            || (is_left_by_pair && !ours.phase.is_unfinished())
+    }
+
     /// The recorded direction, unless the active cluster has lost the topic. A deleted topic has no
     /// clients.
     fn in_use(&self) -> Direction {
@@ -453,8 +502,9 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// A topic without a direction also counts, if it has records at the destination or exists only
-    /// there. The loss of a state topic leaves such topics on the active cluster.
+    /// A topic without a direction also counts if it has records at the destination, because the
+    /// loss of a state topic leaves such topics on the active cluster. An empty one may be a typing
+    /// error with `auto.create.topics.enable`.
     fn may_be_used_at_destination(&self) -> bool {
         if self.recorded != Direction::Open {
             return matches!(self.in_use(), Direction::Destination | Direction::Conflict);
@@ -462,7 +512,7 @@ impl<'s> Topic<'s> {
 
         let destination = self.facts.destination.log;
         let is_only_there = destination.id().is_some() && self.facts.source.log == Log::Absent;
-        self.facts.is_selected && (is_only_there || destination.is_written() == Some(true))
+        self.facts.is_selected && destination.is_written().unwrap_or(is_only_there)
     }
 
     /// The side of a stop of all topics that has no record of its command, and that no later
@@ -742,6 +792,10 @@ impl<'s> Topic<'s> {
         match self.recorded {
             Direction::Destination => Act::Wait(WaitCause::ActiveHere),
             Direction::Source if link != Link::Mutual => Act::Claim,
+            // The failover has undone the deletion.
+            Direction::Source if destination == Log::Absent && self.facts.source.is_revived => {
+                Act::Claim
+            }
             _ if destination == Log::Absent => Act::Wait(WaitCause::Deleted),
             // A topic that somebody has created in place of the stopped topic never was a standby.
             Direction::Source

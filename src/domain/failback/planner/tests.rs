@@ -604,14 +604,16 @@ fn a_default_sets_no_fence_while_both_clusters_have_active_topics() {
         });
         planned.topics["new"].fence.err()
     };
+    let only_at_destination =
+        |is_written| with_logs(facts(None, None), Log::Absent, log(DESTINATION, is_written));
 
     assert_eq!(fence_beside(facts(Some(copying(1)), None)), None);
     assert_eq!(fence_beside(declared_on_both()), None);
+    assert_eq!(fence_beside(only_at_destination(false)), None);
 
     let switched = facts(Some(stopped_here(1)), None);
     let written_on_both = facts(None, None);
-    let only_at_destination = with_logs(facts(None, None), Log::Absent, log(DESTINATION, false));
-    for other in [switched, written_on_both, only_at_destination] {
+    for other in [switched, written_on_both, only_at_destination(true)] {
         assert_eq!(fence_beside(other), Some(NoStandby::NoCommand));
     }
 }

@@ -174,6 +174,7 @@ impl Direction<'_> {
             When::Repair => repairs,
             When::Rescue => repairs && mirror.policy.rescue,
             When::Recreation => self.on_divergence == OnDivergence::Recreate,
+            When::KeepDeleted => mirror.policy.keep_deleted.is_some(),
             When::Takeover => self.takes_over,
             When::Switch => self.extras.switch,
             When::Replay => self.extras.replay,

@@ -37,6 +37,8 @@ pub enum When {
     Repair,
     Rescue,
     Recreation,
+    /// The mirror removes the copies of deleted topics.
+    KeepDeleted,
     Takeover,
     Switch,
     Replay,
@@ -198,6 +200,20 @@ pub const RIGHTS: &[Right] = &[
         on: Resource::RescueTopics,
         source: &[],
         destination: &[CREATE],
+    },
+    // The old records of a recreated topic go to a rescue topic, which expires.
+    Right {
+        when: When::KeepDeleted,
+        on: Resource::RescueTopics,
+        source: &[],
+        destination: &[CREATE, WRITE, READ, DELETE, DESCRIBE],
+    },
+    // A copy stays while any group uses it.
+    Right {
+        when: When::KeepDeleted,
+        on: Resource::AllGroups,
+        source: &[],
+        destination: &[DESCRIBE],
     },
     Right {
         when: When::Takeover,

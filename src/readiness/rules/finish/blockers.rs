@@ -131,8 +131,10 @@ fn unwritable_topics(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Vec
         .is_some_and(|record| record.is_unfinished())
     };
 
+    let kept = facts.kept_topics();
     let (unready, mut fenced): (Vec<_>, Vec<_>) = due
         .active_on(side)
+        .filter(|topic| !kept.contains_key(*topic))
         .cloned()
         .partition(|topic| active.lacks_topic(topic) || is_copy(topic));
     fenced.retain(|topic| acls.is_some_and(|acls| acls.contains(&read_only::rule(topic))));

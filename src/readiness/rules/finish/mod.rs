@@ -143,6 +143,7 @@ pub(crate) fn topics_to_finish(
         }
     }
 
+    topics.extend(facts.kept_topics());
     topics.extend(facts.finished().topics);
     topics.retain(|name, _| scope.has(name));
     Finished {

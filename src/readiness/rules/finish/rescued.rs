@@ -52,6 +52,7 @@ pub(crate) fn needed_records(
     let counts = names.map(|name| {
         let is_dismissed = facts.states_on(side).is_some_and(|states| {
             states.is_acknowledged(&name)
+                || states.has_old_records(&name)
                 || states
                     .early_rescue(&name)
                     .is_some_and(|early| early.is_redundant())

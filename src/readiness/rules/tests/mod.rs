@@ -6,3 +6,4 @@ mod groups;
 mod logs;
 mod moved_topics;
 mod scene;
+mod unmirrored;

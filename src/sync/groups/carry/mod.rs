@@ -341,7 +341,7 @@ fn delay(
 /// The records about commits in topics that are no copies of this mirror.
 fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupRecords {
     let model = context.states.model();
-    let own_copies = model.pick_topics(&context.mirror, |_| Some(()));
+    let own_copies = model.pick_all_topics(&context.mirror, |_| Some(()));
     all_commits(records)
         .filter(|(topic, ..)| !own_copies.contains_key(*topic))
         .map(|(topic, group, own)| (commits_key(topic, group), GroupValue::Commits(own.clone())))

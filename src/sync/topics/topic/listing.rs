@@ -369,7 +369,8 @@ impl Topic {
         }
     }
 
-    /// Handles a listing of the source that lacks the topic.
+    /// Handles a listing of the source that lacks the topic, if that is no ordinary deletion: the
+    /// source may have been wiped, or may hide the topic.
     pub(super) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
         // A stopped topic must not fail here: the mirror in the other direction may delete it at
         // the source for a moment, to recreate it. A process that starts meanwhile never makes the

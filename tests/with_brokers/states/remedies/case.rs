@@ -72,7 +72,8 @@ impl Case {
         .await;
         // The owner shows a failure a moment before the state topic has it. No operator is as fast
         // as this test.
-        if self.shown.contains("NonRetryable") {
+        let is_of_owner = !self.shown.contains("source-topic-recreated");
+        if is_of_owner && self.shown.contains("NonRetryable") {
             eventually!(
                 "the failure is written down",
                 [found = read_state(&mut self.daemon, &self.topic).await],
@@ -97,6 +98,15 @@ impl Case {
     /// Runs `recover`, and expects a copy.
     pub(super) async fn recovers(&mut self) {
         self.paste("recover").await;
+        self.mirrors().await;
+    }
+
+    /// Runs the printed `recover` for a recreated topic, confirms its preview, and expects a copy.
+    pub(super) async fn approves_replacement(&mut self) {
+        let arguments = ["recover", "--mirror", "test", "--topics", &self.topic];
+        let line = format!("truemirror {}", arguments.join(" "));
+        assert!(self.shown.contains(&line), "{line} in {}", self.shown);
+        done(&mut self.daemon, &[&arguments[..], &["--yes"]].concat()).await;
         self.mirrors().await;
     }
 

@@ -409,7 +409,8 @@ async fn a_deleted_source_topic_returns_and_is_mirrored_again() {
     case.source.delete_topic(&case.topic).await;
     case.fails("the source topic was deleted").await;
     case.source.create_topic(&case.topic, 1, 1, &[]).await;
-    case.mirrors_again_at_once().await;
+    case.fails("deleted and created again on the source").await;
+    case.approves_replacement().await;
 }
 
 /// Replaces the topic between two looks of the process: a longer absence has another reason.
@@ -427,7 +428,7 @@ async fn a_new_source_topic_is_mirrored_again() {
     let mut case = Case::healthy(shared_pair().await, "").await;
     replace_topic(&case, case.source).await;
     case.fails("deleted and created again on the source").await;
-    case.mirrors_again_at_once().await;
+    case.approves_replacement().await;
 }
 
 #[tokio::test]

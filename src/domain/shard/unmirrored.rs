@@ -1,0 +1,110 @@
+//! Records that topics are no longer mirrored, and that they are mirrored or active again.
+//! `topics::unmirrored` decides which topics these are.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::switch::SwitchStep;
+use crate::state_topic::unmirrored::{KeptCopy, Outlook, Unmirrored, UnmirroredCause};
+
+/// A new note for a topic, or the end of its note.
+#[derive(Clone, Debug)]
+pub struct UnmirroredChange {
+    pub topic: Arc<str>,
+    /// The state epoch of the topic's record when the change was decided.
+    pub state_epoch: Option<i32>,
+    pub note: Option<Unmirrored>,
+}
+
+impl Draft<'_> {
+    #[doc(hidden)]
+    pub fn unmirrored(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&Unmirrored> {
+        self.note(&NoteKind::Unmirrored.of(mirror, topic))?
+            .unmirrored()
+    }
+
+    /// True for a topic that no command includes unless it names the topic.
+    pub(super) fn is_unmirrored(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        self.unmirrored(mirror, topic).is_some() || self.is_finished(mirror, topic)
+    }
+
+    /// Writes nothing if a command has changed the topic since the decision, or is about to.
+    #[doc(hidden)]
+    pub fn change_unmirrored(&mut self, mirror: &Arc<str>, change: UnmirroredChange) {
+        let UnmirroredChange {
+            topic,
+            state_epoch,
+            note,
+        } = change;
+        let is_current = self.topic(mirror, &topic).map(|record| record.state_epoch) == state_epoch;
+        let is_being_switched = self
+            .switch(mirror)
+            .is_some_and(|switch| switch.step == SwitchStep::Stop && switch.has(&topic));
+        if !is_current
+            || is_being_switched
+            || self.has_ended(mirror, &topic)
+            || !self.may_have_notes(mirror)
+        {
+            return;
+        }
+
+        let Some(note) = note else {
+            return self.remove_unmirrored(mirror, &topic);
+        };
+        if note.hides_records() == self.is_finished(mirror, &topic) {
+            return;
+        }
+
+        // The copy's contents are unchanged, but an outlook or an approval belongs to one cause.
+        let kept = self.kept_copy(mirror, &topic).cloned();
+        if let Some(kept) = kept {
+            let kept = KeptCopy {
+                outlook: Outlook::Unknown,
+                subscribers: Vec::new(),
+                ..kept
+            };
+            self.set_note(mirror, &topic, Note::KeptCopy(kept));
+        }
+        self.remove_note(NoteKind::RepairAllowed.of(mirror, &topic));
+        self.set_note(mirror, &topic, Note::Unmirrored(note));
+    }
+
+    fn kept_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&KeptCopy> {
+        self.note(&NoteKind::KeptCopy.of(mirror, topic))?
+            .kept_copy()
+    }
+
+    /// Records the facts about a copy. Returns false and writes nothing unless the topic still has
+    /// this `note`, so that true also permits the caller to act on the copy.
+    #[doc(hidden)]
+    pub fn note_kept_copy(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        note: &Unmirrored,
+        kept: KeptCopy,
+    ) -> bool {
+        let is_current =
+            self.unmirrored(mirror, topic) == Some(note) && !self.has_ended(mirror, topic);
+        if is_current {
+            self.set_note(mirror, topic, Note::KeptCopy(kept));
+        }
+        is_current
+    }
+
+    /// Ends the note of a topic that a failover makes active.
+    pub(super) fn activate_unmirrored(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        match self.unmirrored(mirror, topic).map(|note| note.cause) {
+            None | Some(UnmirroredCause::Finished) => return,
+            Some(UnmirroredCause::Deleted) => self.set_note(mirror, topic, Note::Revived),
+            Some(UnmirroredCause::Recreated | UnmirroredCause::Deselected) => {}
+        }
+        self.remove_unmirrored(mirror, topic);
+    }
+
+    pub(super) fn remove_unmirrored(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        self.remove_note(NoteKind::Unmirrored.of(mirror, topic));
+        self.remove_note(NoteKind::KeptCopy.of(mirror, topic));
+    }
+}

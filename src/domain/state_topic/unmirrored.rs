@@ -1,0 +1,184 @@
+//! The notes about topics that are no longer mirrored. `topics::unmirrored` decides which topics
+//! these are, and `topics::kept_copy` decides what becomes of their copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::values::TopicValue;
+use crate::side::BySide;
+use crate::types::TopicId;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UnmirroredCause {
+    /// The active cluster has deleted the topic.
+    Deleted,
+    /// The active cluster has deleted the topic, and has a new one of that name. The new topic has
+    /// no standby until the old copy is replaced.
+    Recreated,
+    /// `mirror.topics` no longer selects the topic.
+    Deselected,
+    /// `truemirror finish` has ended the mirroring of the topic.
+    Finished,
+}
+
+/// A topic that the mirror no longer copies. Its copy stays as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unmirrored {
+    pub cause: UnmirroredCause,
+    /// When truemirror noticed the cause, in milliseconds since 1970.
+    pub since_ms: i64,
+    /// The original and its copy. A later topic of the same name has another id.
+    pub ids: BySide<TopicId>,
+}
+
+impl Unmirrored {
+    /// True if the state records of the topic stay, but count for nothing. Those of a finished
+    /// topic are removed instead.
+    pub fn hides_records(&self) -> bool {
+        self.cause != UnmirroredCause::Finished
+    }
+
+    /// True if the source has a new topic under this name. A listing can show that before the note
+    /// does.
+    pub fn is_recreated(&self, is_listed: bool) -> bool {
+        self.cause == UnmirroredCause::Recreated
+            || (self.cause == UnmirroredCause::Deleted && is_listed)
+    }
+}
+
+/// The write fence that `finish` leaves on a standby. If mirroring resumes, these ACLs are
+/// truemirror's again, so that the next switch or failover removes them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeftFence {
+    pub denies_all_users: bool,
+    pub principals: Vec<Arc<str>>,
+}
+
+impl LeftFence {
+    pub fn of(record: &TopicValue) -> Self {
+        Self {
+            denies_all_users: record.write_denied,
+            principals: record.write_fences.denied.clone(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The known facts about the copy of a deleted or recreated topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeptCopy {
+    pub outlook: Outlook,
+    pub contents: Contents,
+    /// Checksums of the consumer offsets that the copy had after the deletion; `None` until they
+    /// are read.
+    pub first_commits: Option<BTreeSet<i64>>,
+    /// The groups on the active cluster that still subscribe to the deleted topic.
+    pub subscribers: Vec<Arc<str>>,
+    /// `None` until a replacement begins.
+    pub rescue: Option<CopyRescue>,
+}
+
+/// The part of a copy that truemirror has read.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Contents {
+    pub partitions: BTreeMap<i32, PartitionContents>,
+    /// The size of all batches on one replica.
+    pub bytes: u64,
+    /// The last read has reached the end of every partition.
+    pub is_complete: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionContents {
+    /// The next offset to read.
+    pub read_end: i64,
+    /// The offset after the last record, or 0. Only control records follow it.
+    pub records_end: i64,
+    /// The first record that the active cluster never had.
+    pub own_from: Option<i64>,
+}
+
+impl Contents {
+    /// An upper bound of the records that the active cluster never had; `None` if it is unknown.
+    pub fn own_records(&self) -> Option<u64> {
+        let counts = self
+            .partitions
+            .values()
+            .filter_map(|partition| Some(partition.records_end.abs_diff(partition.own_from?)));
+        self.is_complete
+            .then(|| counts.fold(0, u64::saturating_add))
+    }
+}
+
+/// The rescue topics of a replacement. Their names are recorded first, so that another process
+/// continues with the same topics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyRescue {
+    /// For the records of the deleted topic.
+    pub old_records: Arc<str>,
+    /// For the records that the active cluster never had.
+    pub own_records: Arc<str>,
+}
+
+/// Says whether a copy expires, is replaced or is kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Outlook {
+    /// truemirror has not finished reading the copy.
+    #[default]
+    Unknown,
+    /// truemirror deletes the copy at this time, in milliseconds since 1970.
+    Expires(i64),
+    /// truemirror is saving the old records, and then mirrors the new topic.
+    Replacing,
+    Kept(KeepReason),
+}
+
+impl Outlook {
+    /// True if the copy stays until somebody acts. After an error, truemirror tries again.
+    pub const fn awaits_operator(&self) -> bool {
+        matches!(self, Self::Kept(reason) if !matches!(reason, KeepReason::Error(_)))
+    }
+}
+
+/// Why truemirror does not remove a copy automatically.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeepReason {
+    /// `keep_deleted` is not set.
+    NoSetting,
+    /// No topic id proves that the source still has its other topics.
+    NoProof,
+    NotStandby,
+    Paused,
+    OwnRecords,
+    /// This group has members that are assigned the copy.
+    Reader(Arc<str>),
+    /// This group has committed an offset in the copy since the deletion.
+    NewCommit(Arc<str>),
+    /// With `rescue = false`, a replacement would lose the old records.
+    NoRescue,
+    TooLarge,
+    /// This group had not consumed all records.
+    UnreadRecords(Arc<str>),
+    UnlimitedRetention,
+    /// A request has failed with this error.
+    Error(Arc<str>),
+}
+
+/// A rescue topic with the records of a topic that was deleted and recreated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OldRecords {
+    /// `None` while records are being saved.
+    pub saved: Option<SavedRecords>,
+    pub outlook: Outlook,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SavedRecords {
+    /// The id of the rescue topic.
+    pub topic_id: TopicId,
+    /// In milliseconds since 1970.
+    pub since_ms: i64,
+}

@@ -1,0 +1,158 @@
+//! Decides which topics are no longer mirrored, and tells the deletion of a topic from the loss of
+//! a whole cluster.
+
+use crate::state_topic::unmirrored::UnmirroredCause;
+use crate::topics::ending::is_gone;
+use crate::types::TopicId;
+
+/// The evidence that a source has not been wiped: it still has a topic that was recorded earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Survivor {
+    None,
+    /// The source has no topic ids, so a recreated topic would look the same.
+    ByName,
+    ById,
+}
+
+impl Survivor {
+    /// The best evidence among topics with these recorded and listed ids.
+    pub fn among(topics: impl IntoIterator<Item = (TopicId, Option<TopicId>)>) -> Self {
+        let survivors = topics.into_iter().map(|(recorded, listed)| match listed {
+            Some(listed) if listed.is_zero() => Self::ByName,
+            Some(listed) if listed == recorded => Self::ById,
+            Some(_) | None => Self::None,
+        });
+        survivors.max().unwrap_or(Self::None)
+    }
+}
+
+/// The topic that the source has under the name of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Original {
+    /// The source is unreachable, or hides the topic.
+    Unknown,
+    /// The source has answered UNKNOWN_TOPIC_OR_PARTITION.
+    Absent,
+    Listed(TopicId),
+}
+
+/// The facts about a topic whose standby is the destination.
+#[derive(Clone, Copy, Debug)]
+pub struct StandbyTopic {
+    pub is_deselected: bool,
+    /// The topic from which the records on the destination were copied; `None` if the destination
+    /// has no such copy.
+    pub copied_from: Option<TopicId>,
+    pub original: Original,
+    pub survivor: Survivor,
+    pub noted: Option<UnmirroredCause>,
+}
+
+impl StandbyTopic {
+    /// Why the topic is no longer mirrored. `None` also for a topic that the source may have lost
+    /// in a disaster: its partitions become FAILED, which pages the operator.
+    pub fn cause(self) -> Option<UnmirroredCause> {
+        use UnmirroredCause::{Deleted, Deselected, Recreated};
+
+        // This comes first, so that excluding a deleted topic keeps its copy from expiring.
+        if self.is_deselected {
+            return Some(Deselected);
+        }
+
+        let copied_from = self.copied_from?;
+        let noted = self.noted.filter(|cause| *cause != Deselected);
+        match self.original {
+            Original::Absent if self.survivor > Survivor::None => Some(Deleted),
+            Original::Absent | Original::Unknown => noted,
+            // Without ids, a name that returns after a deletion is that of a new topic.
+            Original::Listed(_) if copied_from.is_zero() => noted.map(|_| Recreated),
+            Original::Listed(id) => is_gone(copied_from, Some(id)).then_some(Recreated),
+        }
+    }
+}
+
+/// True if the source has another topic under the name of a finished one.
+pub fn is_new_topic(finished: TopicId, listed: Option<TopicId>) -> bool {
+    listed.is_some_and(|id| !id.is_zero() && id != finished)
+}
+
+#[cfg(test)]
+mod tests {
+    use UnmirroredCause::{Deleted, Deselected, Recreated};
+
+    use super::*;
+
+    const NO_ID: TopicId = TopicId([0; 16]);
+    const OLD: TopicId = TopicId([1; 16]);
+    const NEW: TopicId = TopicId([2; 16]);
+
+    fn cause(
+        copied_from: TopicId,
+        original: Original,
+        survivor: Survivor,
+        noted: Option<UnmirroredCause>,
+    ) -> Option<UnmirroredCause> {
+        let topic = StandbyTopic {
+            is_deselected: false,
+            copied_from: Some(copied_from),
+            original,
+            survivor,
+            noted,
+        };
+        topic.cause()
+    }
+
+    #[test]
+    fn a_missing_topic_is_deleted_only_if_another_topic_has_survived() {
+        assert_eq!(
+            cause(OLD, Original::Absent, Survivor::ById, None),
+            Some(Deleted)
+        );
+        assert_eq!(
+            cause(NO_ID, Original::Absent, Survivor::ByName, None),
+            Some(Deleted)
+        );
+        assert_eq!(cause(OLD, Original::Absent, Survivor::None, None), None);
+        assert_eq!(cause(OLD, Original::Unknown, Survivor::ById, None), None);
+    }
+
+    #[test]
+    fn an_outage_of_the_source_changes_only_a_topic_that_is_selected_again() {
+        for (noted, expected) in [
+            (Deleted, Some(Deleted)),
+            (Recreated, Some(Recreated)),
+            (Deselected, None),
+        ] {
+            assert_eq!(
+                cause(OLD, Original::Unknown, Survivor::None, Some(noted)),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_returning_name_resumes_only_with_its_old_id() {
+        let returning = |old, new| cause(old, Original::Listed(new), Survivor::ById, Some(Deleted));
+        assert_eq!(returning(OLD, OLD), None);
+        assert_eq!(returning(OLD, NEW), Some(Recreated));
+        assert_eq!(returning(NO_ID, NO_ID), Some(Recreated));
+        assert_eq!(
+            cause(NO_ID, Original::Listed(NEW), Survivor::None, None),
+            None
+        );
+    }
+
+    #[test]
+    fn a_recreated_topic_is_no_survivor() {
+        assert_eq!(
+            Survivor::among([(OLD, Some(NEW)), (OLD, None)]),
+            Survivor::None
+        );
+        assert_eq!(Survivor::among([(NO_ID, Some(NEW))]), Survivor::None);
+        assert_eq!(Survivor::among([(NO_ID, Some(NO_ID))]), Survivor::ByName);
+        assert_eq!(
+            Survivor::among([(OLD, None), (NEW, Some(NEW))]),
+            Survivor::ById
+        );
+    }
+}

@@ -1,0 +1,324 @@
+//! The note that lists the copies of topics that are no longer mirrored, and the actions for a
+//! deletion or a deselection that looks like a mistake.
+
+use std::sync::Arc;
+
+use truemirror_domain::gate::{Clearance, Destruction};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::unmirrored::{KeepReason, KeptCopy, Outlook, UnmirroredCause};
+use truemirror_domain::topics::kept_copy::REPLACED_GIB;
+use truemirror_domain::topics::unmirrored::is_new_topic;
+use truemirror_kafka::cluster::tools::in_prose;
+
+use super::last_command::utc_time;
+use super::words::{TOPICS_IN_COMMAND, group_list, in_words, topic_command};
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::Finding;
+use crate::verdict::Severity::{Note, Task};
+
+/// The most lines with which the note lists topics.
+const LISTED_LINES: usize = 50;
+
+/// The topics on the destination that have the records of topics that are no longer mirrored.
+#[derive(Default)]
+struct KeptTopics {
+    deleted: Vec<(Arc<str>, KeptCopy)>,
+    /// The rescue topics with the old records of recreated topics.
+    old_records: Vec<(Arc<str>, Outlook)>,
+    deselected: Vec<Arc<str>>,
+    finished: Vec<Arc<str>>,
+    /// The finished names under which the source has a new topic.
+    reused: Vec<Arc<str>>,
+}
+
+impl KeptTopics {
+    fn of(facts: &MirrorFacts<'_>) -> Self {
+        let MirrorFacts { states, mirror, .. } = facts;
+        let is_kept = |topic: &Arc<str>| !facts.destination.lacks_topic(topic);
+        let mut copies = states.kept_copies(mirror);
+
+        let mut kept = Self::default();
+        for (topic, note) in states
+            .unmirrored(mirror)
+            .into_iter()
+            .filter(|(topic, _)| is_kept(topic))
+        {
+            match note.cause {
+                _ if note.is_recreated(facts.source.topic_id(&topic).is_some()) => {}
+                UnmirroredCause::Deleted => {
+                    let copy = copies.remove(&topic).unwrap_or_default();
+                    kept.deleted.push((topic, copy));
+                }
+                UnmirroredCause::Deselected => kept.deselected.push(topic),
+                UnmirroredCause::Finished
+                    if is_new_topic(note.ids.source, facts.source.topic_id(&topic)) =>
+                {
+                    kept.reused.push(topic)
+                }
+                UnmirroredCause::Finished | UnmirroredCause::Recreated => {}
+            }
+        }
+
+        let finished = facts.finished();
+        let is_listed =
+            |topic: &&Arc<str>| is_kept(topic) && kept.reused.binary_search(topic).is_err();
+        kept.finished = finished
+            .active_on(Side::Source)
+            .filter(is_listed)
+            .cloned()
+            .collect();
+
+        let old_records = states
+            .old_records(mirror)
+            .into_iter()
+            .filter(|(name, _)| is_kept(name));
+        kept.old_records = old_records
+            .map(|(name, note)| (name, note.outlook))
+            .collect();
+        kept
+    }
+
+    fn names(&self) -> Vec<&Arc<str>> {
+        let deleted = self.deleted.iter().map(|(topic, _)| topic);
+        let old_records = self.old_records.iter().map(|(name, _)| name);
+        let others = self
+            .deselected
+            .iter()
+            .chain(&self.finished)
+            .chain(&self.reused);
+        deleted.chain(old_records).chain(others).collect()
+    }
+
+    fn lines(&self, facts: &MirrorFacts<'_>) -> Vec<String> {
+        let BySide {
+            source,
+            destination,
+        } = facts.names();
+        let groups = [
+            (&self.deselected, "not selected by mirror.topics".to_owned()),
+            (&self.finished, "finished".to_owned()),
+            (
+                &self.reused,
+                format!(
+                    "finished; {source} has a new topic of this name, which is not mirrored \
+                     because the topic on {destination} may be in use"
+                ),
+            ),
+        ];
+        let groups = groups.iter().filter(|(topics, _)| !topics.is_empty());
+        let mut lines: Vec<_> = groups
+            .map(|(topics, state)| format!("{}: {state}", in_words(topics)))
+            .collect();
+
+        for (topic, copy) in &self.deleted {
+            lines.push(format!(
+                "topic {topic}: deleted on {source}; {}",
+                outlook_in_words(facts, &copy.outlook)
+            ));
+        }
+        for (name, outlook) in &self.old_records {
+            lines.push(format!(
+                "topic {name}: the old records of a recreated topic; {}",
+                outlook_in_words(facts, outlook)
+            ));
+        }
+
+        if lines.len() > LISTED_LINES {
+            let omitted = lines.split_off(LISTED_LINES).len();
+            lines.push(format!("and {omitted} more"));
+        }
+        lines
+    }
+
+    /// The topics that never expire, although nothing suggests that anybody needs them.
+    fn removable(&self) -> Vec<(&Arc<str>, Clearance)> {
+        let copies = self
+            .deleted
+            .iter()
+            .filter(|(_, copy)| copy.subscribers.is_empty());
+        let copies =
+            copies.map(|(topic, copy)| (topic, &copy.outlook, copy.contents.own_records()));
+        // The records that the active cluster never had went to another rescue topic.
+        let old_records = self
+            .old_records
+            .iter()
+            .map(|(name, outlook)| (name, outlook, Some(0)));
+
+        let unexpiring = copies.chain(old_records).filter(|(_, outlook, _)| {
+            matches!(
+                outlook,
+                Outlook::Kept(
+                    KeepReason::NoSetting
+                        | KeepReason::NoProof
+                        | KeepReason::NotStandby
+                        | KeepReason::Paused
+                )
+            )
+        });
+        unexpiring
+            .filter_map(|(name, _, own_records)| {
+                Some((
+                    name,
+                    Destruction::AdvisedDeletion { own_records }.clearance()?,
+                ))
+            })
+            .take(TOPICS_IN_COMMAND)
+            .collect()
+    }
+
+    /// `None` also while a state topic is not read to its end: it may have a failover of a copy.
+    fn cleanup_command(&self, facts: &MirrorFacts<'_>) -> Option<String> {
+        let (names, clearances): (Vec<_>, Vec<_>) = self.removable().into_iter().unzip();
+        let clearance = clearances
+            .first()
+            .filter(|_| facts.situation.unread.is_empty())?;
+        Some(facts.destination.tools.delete_topics(&names, *clearance))
+    }
+
+    fn ways_back(&self, facts: &MirrorFacts<'_>) -> Vec<String> {
+        let destination = facts.destination.name();
+        let mirror = facts.mirror;
+        let ways = [
+            (
+                !self.deleted.is_empty(),
+                format!(
+                    "to undo a deletion, make the copy on {destination} active: truemirror \
+                     failover --mirror {mirror} --topics TOPIC"
+                ),
+            ),
+            (
+                !self.deselected.is_empty(),
+                "to mirror a deselected topic again, select it in mirror.topics".to_owned(),
+            ),
+            (
+                !self.finished.is_empty() || !self.reused.is_empty(),
+                format!(
+                    "to mirror a finished topic again, run: truemirror start --mirror {mirror} --topics TOPIC"
+                ),
+            ),
+        ];
+        ways.into_iter()
+            .filter_map(|(applies, way)| applies.then_some(way))
+            .collect()
+    }
+}
+
+pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
+    let kept = KeptTopics::of(facts);
+    if kept.names().is_empty() {
+        return Vec::new();
+    }
+
+    let text = format!(
+        "{} keeps the records of topics that are no longer mirrored\n{}",
+        facts.destination.name(),
+        kept.lines(facts).join("\n")
+    );
+    let cleanup = kept.cleanup_command(facts);
+    let mut steps = vec!["nothing is required".to_owned()];
+    steps.extend(kept.ways_back(facts));
+    steps.extend(cleanup.iter().map(|command| {
+        format!("when the deleted records are no longer needed, remove them: {command}")
+    }));
+
+    let note = Finding {
+        advises_deletion: cleanup.is_some(),
+        ..Finding::new(Note, Code::NoLongerMirrored, text, steps.join("\n")).about(kept.names())
+    };
+    subscribed_topics(facts, &kept)
+        .into_iter()
+        .chain(empty_selection(facts, &kept))
+        .chain([note])
+        .collect()
+}
+
+/// Deselecting every topic of a mirror is more likely a typing error than routine work.
+fn empty_selection(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
+    let mirror = facts.mirror;
+    let has_other_topics = || {
+        !facts.states.pick_topics(mirror, |_| Some(())).is_empty() || !facts.finished().is_empty()
+    };
+    if kept.deselected.is_empty() || has_other_topics() {
+        return None;
+    }
+
+    let text = format!(
+        "mirror.topics selects none of the topics that were mirrored, so {} receives no records",
+        facts.destination.name()
+    );
+    let remedy = format!(
+        "correct mirror.topics. If you no longer need the mirror, run: truemirror finish --mirror \
+         {mirror}"
+    );
+    Some(Finding::new(Task, Code::NoLongerMirrored, text, remedy))
+}
+
+fn subscribed_topics(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
+    let subscribed = || {
+        kept.deleted
+            .iter()
+            .filter(|(_, copy)| !copy.subscribers.is_empty())
+    };
+    let topics: Vec<_> = subscribed().map(|(topic, _)| Arc::clone(topic)).collect();
+    if topics.is_empty() {
+        return None;
+    }
+
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let text = format!(
+        "someone deleted {} on {source}, but running consumers still subscribe there\ngroups: {}",
+        in_words(&topics),
+        group_list(subscribed().flat_map(|(_, copy)| &copy.subscribers))
+    );
+    let remedy = format!(
+        "if the deletion was a mistake, make the copy on {destination} active, with its consumer offsets: {}\n\
+         otherwise, stop the consumers or change their subscription",
+        topic_command(facts, "failover", &topics)
+    );
+    Some(Finding::new(Task, Code::DeletedTopicInUse, text, remedy).about(topics))
+}
+
+fn outlook_in_words(facts: &MirrorFacts<'_>, outlook: &Outlook) -> String {
+    match outlook {
+        Outlook::Unknown | Outlook::Replacing => "being checked".to_owned(),
+        Outlook::Expires(time_ms) => format!("expires at {}", utc_time(*time_ms)),
+        Outlook::Kept(reason) => format!("kept because {}", reason_in_words(facts, reason)),
+    }
+}
+
+pub(crate) fn reason_in_words(facts: &MirrorFacts<'_>, reason: &KeepReason) -> String {
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    match reason {
+        KeepReason::NoSetting => "mirror.policy.keep_deleted is not set".to_owned(),
+        KeepReason::NoProof => {
+            format!("no topic id proves that {source} has not been wiped or replaced")
+        }
+        KeepReason::NotStandby => format!("applications may be using {destination}"),
+        KeepReason::Paused => "mirroring of the topic is paused".to_owned(),
+        KeepReason::OwnRecords => format!("a client has written to it on {destination}"),
+        KeepReason::Reader(group) => {
+            format!("group {} is consuming it on {destination}", in_prose(group))
+        }
+        KeepReason::NewCommit(group) => format!(
+            "group {} has committed an offset on {destination} since the deletion",
+            in_prose(group)
+        ),
+        KeepReason::NoRescue => "with rescue = false, the old records would be lost".to_owned(),
+        KeepReason::TooLarge => format!("the old copy is larger than {REPLACED_GIB} GiB"),
+        KeepReason::UnreadRecords(group) => format!(
+            "group {} had not consumed all of the old records",
+            in_prose(group)
+        ),
+        KeepReason::UnlimitedRetention => {
+            "the old topic had no retention limit, or its limit is unknown".to_owned()
+        }
+        KeepReason::Error(error) => format!("a request has failed, and is being retried: {error}"),
+    }
+}

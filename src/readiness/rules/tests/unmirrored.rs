@@ -1,0 +1,120 @@
+//! The rules about topics that the source has deleted or recreated, and about gaps in the fence.
+#![cfg(test)]
+
+use truemirror_domain::access::authorizer::example_rules;
+use truemirror_domain::seen::Seen;
+use truemirror_domain::side::Side::Source;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::unmirrored::{
+    KeepReason, KeptCopy, Outlook, Unmirrored, UnmirroredCause,
+};
+use truemirror_domain::types::TopicId;
+
+use super::scene::{Case, IDS, Scene, assert_cases, status};
+use crate::rules::unfenced::unfenced_findings;
+
+fn note(scene: &mut Scene, cause: UnmirroredCause, copy: KeptCopy) {
+    scene.note(Note::Unmirrored(Unmirrored {
+        cause,
+        since_ms: 0,
+        ids: IDS,
+    }));
+    scene.note(Note::KeptCopy(copy));
+    scene.active.source.clear();
+}
+
+fn delete(scene: &mut Scene, copy: KeptCopy) {
+    scene.topics(Source).remove("orders");
+    note(scene, UnmirroredCause::Deleted, copy);
+}
+
+fn recreate(scene: &mut Scene, outlook: Outlook) {
+    scene.topics(Source).get_mut("orders").unwrap().topic_id = TopicId([9; 16]);
+    note(
+        scene,
+        UnmirroredCause::Recreated,
+        KeptCopy {
+            outlook,
+            ..KeptCopy::default()
+        },
+    );
+}
+
+fn want_fence(scene: &mut Scene, acls: &str) {
+    scene.setup.mirror.policy.fence_standby = true;
+    let Seen::Is(access) = &mut scene.clusters.destination.access else {
+        panic!("the scene has no ACLs");
+    };
+    access.acls = Some(
+        example_rules(&format!("tm write *, {acls}"))
+            .into_iter()
+            .collect(),
+    );
+}
+
+#[test]
+fn only_a_recreated_topic_that_waits_for_an_operator_is_a_blocker() {
+    let cases: &[Case] = &[
+        (
+            "a deleted topic",
+            |scene| delete(scene, KeptCopy::default()),
+            &["note no-longer-mirrored"],
+        ),
+        (
+            "a deleted topic with subscribers",
+            |scene| {
+                delete(
+                    scene,
+                    KeptCopy {
+                        subscribers: vec!["billing".into()],
+                        ..KeptCopy::default()
+                    },
+                )
+            },
+            &["task deleted-topic-in-use", "note no-longer-mirrored"],
+        ),
+        (
+            "a replacement",
+            |scene| recreate(scene, Outlook::Replacing),
+            &["wait source-topic-recreated"],
+        ),
+        (
+            "a large old copy",
+            |scene| recreate(scene, Outlook::Kept(KeepReason::TooLarge)),
+            &["obstacle source-topic-recreated"],
+        ),
+    ];
+    assert_cases(Scene::healthy, status, cases);
+}
+
+#[test]
+fn a_source_without_any_mirrored_topic_is_a_blocker() {
+    let cases: &[Case] = &[(
+        "a wiped source",
+        |scene| scene.topics(Source).clear(),
+        &["obstacle source-topic-deleted"],
+    )];
+    assert_cases(Scene::healthy, status, cases);
+}
+
+#[test]
+fn a_topic_that_an_application_can_write_on_the_standby_is_named() {
+    let cases: &[Case] = &[
+        (
+            "a fenced writer",
+            |scene| want_fence(scene, "shop write orders, !shop write orders"),
+            &[],
+        ),
+        (
+            "an unfenced writer",
+            |scene| want_fence(scene, "shop write orders"),
+            &["note not-fenced"],
+        ),
+        (
+            "all users",
+            |scene| want_fence(scene, "* write orders"),
+            &["note not-fenced"],
+        ),
+    ];
+    assert_cases(Scene::healthy, unfenced_findings, cases);
+}

@@ -1,0 +1,94 @@
+//! The note about mirrored topics on which applications can write, although `fence_standby` is set.
+
+use std::sync::Arc;
+
+use truemirror_domain::failback::planner::NoStandby;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::topics::write_fence::ClusterAcls;
+
+use super::topics::TopicSurvey;
+use super::words::in_words;
+use crate::facts::mirror::MirrorFacts;
+use crate::verdict::{Finding, Severity};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Gap {
+    /// An ACL allows all users to write, or truemirror cannot tell itself from the producers.
+    UnnamedWriters,
+    /// A fence could lock out an application that belongs on the destination.
+    NoCommand,
+    NotApplied,
+}
+
+pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
+    let shares_policy = facts.is_local || facts.setup.fences_standby.is_some();
+    let rules = facts
+        .destination
+        .access
+        .value()
+        .and_then(|access| access.acls.as_ref());
+    let Some(rules) = rules.filter(|_| shares_policy && facts.setup.mirror.policy.fence_standby)
+    else {
+        return Vec::new();
+    };
+
+    let acls = ClusterAcls::new(rules.clone());
+    let gaps: Vec<_> = survey
+        .mirrored()
+        .into_iter()
+        .filter_map(|topic| Some((topic, gap_of(facts, &acls, topic)?)))
+        .collect();
+
+    let findings = [Gap::UnnamedWriters, Gap::NoCommand, Gap::NotApplied].map(|gap| {
+        let topics = gaps.iter().filter(|(_, of_topic)| *of_topic == gap);
+        let topics: Vec<_> = topics.map(|(topic, _)| Arc::clone(topic)).collect();
+        (!topics.is_empty()).then(|| finding(facts, gap, &topics))
+    });
+    findings.into_iter().flatten().collect()
+}
+
+fn gap_of(facts: &MirrorFacts<'_>, acls: &ClusterAcls, topic: &Arc<str>) -> Option<Gap> {
+    if acls.has_fence(topic) {
+        return None;
+    }
+
+    let own_principal = facts.destination.tools.own_principal();
+    let writers = acls.writers(topic, &facts.setup.state_topic, own_principal.as_deref());
+    let Some(writers) = writers.filter(|writers| !writers.has_wildcard) else {
+        return Some(Gap::UnnamedWriters);
+    };
+
+    let planned = facts.plan.and_then(|plan| plan.topics.get(topic));
+    match planned.map(|planned| planned.fence) {
+        _ if writers.named.is_empty() => None,
+        Some(Err(NoStandby::NoCommand)) => Some(Gap::NoCommand),
+        _ => Some(Gap::NotApplied),
+    }
+}
+
+fn finding(facts: &MirrorFacts<'_>, gap: Gap, topics: &[Arc<str>]) -> Finding {
+    let destination = facts.destination.name();
+    let (cause, remedy) = match gap {
+        Gap::UnnamedWriters => (
+            "the ACLs do not distinguish the producers from truemirror".to_owned(),
+            "allow Write only to named principals",
+        ),
+        Gap::NoCommand => (
+            format!(
+                "applications may be using other topics on {destination}, and no switch or \
+                 failover says where these belong"
+            ),
+            "make sure that no producer writes there until all topics are active on one cluster",
+        ),
+        Gap::NotApplied => (
+            "truemirror has not created the deny ACLs yet".to_owned(),
+            "wait a minute. If this persists, see the log of truemirror for the cause",
+        ),
+    };
+
+    let text = format!(
+        "{destination} has no write fence for {}\n{cause}",
+        in_words(topics)
+    );
+    Finding::new(Severity::Note, Code::NotFenced, text, remedy).about(topics)
+}

@@ -1,0 +1,330 @@
+//! Brings the note of each copy up to date, and deletes the copies that have expired.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use tracing::{info, warn};
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Grantor;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::unmirrored::{
+    KeepReason, KeptCopy, Outlook, Unmirrored, UnmirroredCause,
+};
+use truemirror_domain::topics::kept_copy::{Consumers, CopyFacts, Surroundings};
+use truemirror_kafka::cluster::Metadata;
+
+use super::Notes;
+use super::contents::read_on;
+use super::proof::{FreshFacts, delete, surroundings};
+use super::subscribers::Subscribers;
+use crate::topics::context::Context;
+use crate::topics::describe::at_destination;
+use crate::topics::events::Checked;
+use crate::topics::listing::unknown_topics;
+use crate::topics::step_error::StepError;
+
+/// Copies that are checked at the same time. They share their requests for offsets.
+const AT_ONCE: usize = 32;
+
+/// The copy of one deleted or recreated topic.
+pub(super) struct CheckedCopy<'c> {
+    context: &'c Context,
+    pub(super) topic: Arc<str>,
+    pub(super) note: Unmirrored,
+    pub(super) kept: KeptCopy,
+    /// The value of `kept` in the state topic.
+    stored: Option<KeptCopy>,
+}
+
+impl<'c> CheckedCopy<'c> {
+    /// `None` if the destination no longer has the copy.
+    pub(super) async fn load(
+        context: &'c Context,
+        topic: Arc<str>,
+        note: Unmirrored,
+    ) -> Result<Option<Self>, StepError> {
+        let copy = at_destination(context, &topic).await?;
+        if copy.is_none_or(|copy| copy.topic_id != note.ids.destination) {
+            return Ok(None);
+        }
+
+        let stored = context.read_note(&topic, NoteKind::KeptCopy).await?;
+        let stored = stored.as_ref().and_then(Note::kept_copy).cloned();
+        Ok(Some(Self {
+            context,
+            topic,
+            note,
+            kept: stored.clone().unwrap_or_default(),
+            stored,
+        }))
+    }
+
+    pub(super) async fn read_on(&mut self) -> Result<(), StepError> {
+        read_on(
+            self.context,
+            &self.topic,
+            self.note.ids,
+            &mut self.kept.contents,
+        )
+        .await
+    }
+
+    /// The outlook by these facts. The first consumers that are read are those of the deletion.
+    pub(super) fn outlook(
+        &mut self,
+        surroundings: Surroundings,
+        consumers: Option<Consumers>,
+    ) -> Outlook {
+        if let Some(consumers) = &consumers {
+            self.kept
+                .first_commits
+                .get_or_insert_with(|| consumers.checksums());
+        }
+
+        let Context { states, mirror, .. } = self.context;
+        let retention = states
+            .model()
+            .note(&NoteKind::SourceRetention.of(mirror, &self.topic));
+        let facts = CopyFacts {
+            topic: &self.topic,
+            surroundings,
+            is_paused: self.context.desired(&self.topic) == DesiredState::Paused,
+            contents: &self.kept.contents,
+            consumers: &consumers.unwrap_or_default(),
+            first_commits: &self.kept.first_commits.clone().unwrap_or_default(),
+            retention: retention.as_ref().and_then(Note::source_retention),
+        };
+
+        match self.note.cause {
+            UnmirroredCause::Recreated if self.is_approved() => Outlook::Replacing,
+            UnmirroredCause::Recreated => facts.replacement(),
+            _ => facts.expiry(self.note.since_ms),
+        }
+    }
+
+    /// True if an operator has seen all records that were read, and has approved their removal.
+    fn is_approved(&self) -> bool {
+        let Context { states, mirror, .. } = self.context;
+        let note = states
+            .model()
+            .note(&NoteKind::RepairAllowed.of(mirror, &self.topic));
+        let permit = note
+            .as_ref()
+            .and_then(Note::permit)
+            .filter(|permit| permit.grantor == Grantor::Operator);
+        let Some(ends) =
+            permit.and_then(|permit| permit.log_ends.of_topic(self.note.ids.destination))
+        else {
+            return false;
+        };
+
+        let mut partitions = self.kept.contents.partitions.iter();
+        partitions.all(|(index, read)| read.records_end <= ends.get(index).copied().unwrap_or(0))
+    }
+
+    /// True if the outlook may be a removal now, so that it needs fresh facts.
+    fn is_due(&self, surroundings: Surroundings) -> bool {
+        let has_expired = || {
+            let now_ms = (self.context.wall_clock_ms)();
+            matches!(surroundings.expiry(self.note.since_ms), Outlook::Expires(at_ms) if at_ms <= now_ms)
+        };
+        self.note.cause == UnmirroredCause::Recreated
+            || (self.kept.contents.own_records() == Some(0) && has_expired())
+    }
+
+    /// Fails unless the topic still has its note, and this process still coordinates the mirror.
+    pub(super) async fn store(&mut self) -> Result<(), StepError> {
+        let Context { states, mirror, .. } = self.context;
+        if !states
+            .note_kept_copy(
+                mirror,
+                Arc::clone(&self.topic),
+                self.note,
+                self.kept.clone(),
+            )
+            .await?
+        {
+            return Err(StepError::Unreached(
+                "the topic is mirrored or active again".into(),
+            ));
+        }
+        self.stored = Some(self.kept.clone());
+        Ok(())
+    }
+
+    /// Shows an error in `status` until a later attempt succeeds.
+    pub(super) async fn store_error(&mut self, error: &StepError) {
+        let error = error.text();
+        let outlook = Outlook::Kept(KeepReason::Error(error.as_str().into()));
+        let is_new = std::mem::replace(&mut self.kept.outlook, outlook.clone()) != outlook;
+        if self.store().await.is_ok() && is_new {
+            warn!(mirror = %self.context.mirror, topic = %self.topic, error, "cannot check or remove the copy of a deleted topic, retrying");
+        }
+    }
+
+    /// Records the outlook, or acts on it.
+    async fn decide(
+        &mut self,
+        last_round: Surroundings,
+        fresh: Option<&Result<FreshFacts, StepError>>,
+    ) -> Result<Next, StepError> {
+        let fresh = match fresh {
+            Some(fresh) if self.is_due(last_round) => {
+                Some(fresh.as_ref().map_err(StepError::clone)?)
+            }
+            Some(Ok(fresh)) if self.kept.first_commits.is_none() => {
+                self.kept.first_commits = Some(fresh.consumers(&self.topic).checksums());
+                None
+            }
+            Some(_) | None => None,
+        };
+        let outlook = match fresh {
+            Some(fresh) => self.outlook(fresh.surroundings, Some(fresh.consumers(&self.topic))),
+            None => self.outlook(last_round, None),
+        };
+
+        if let (Some(fresh), Outlook::Expires(expires_ms)) = (fresh, &outlook)
+            && self.expire(fresh, *expires_ms).await?
+        {
+            return Ok(Next::End);
+        }
+
+        // An error stays until the step succeeds, so that its alert does not flap.
+        let is_replacing = outlook == Outlook::Replacing;
+        if !is_replacing || !matches!(self.kept.outlook, Outlook::Kept(KeepReason::Error(_))) {
+            self.kept.outlook = outlook;
+        }
+        if self.stored.as_ref() != Some(&self.kept) {
+            self.store().await?;
+        }
+
+        Ok(match (self.kept.contents.is_complete, is_replacing) {
+            (false, _) => Next::ReadOn,
+            (true, true) => Next::Replace,
+            (true, false) => Next::Wait,
+        })
+    }
+
+    /// True if the copy is deleted.
+    async fn expire(&mut self, fresh: &FreshFacts, expires_ms: i64) -> Result<bool, StepError> {
+        let context = self.context;
+        let expiry = Destruction::Expiry {
+            own_records: self.kept.contents.own_records(),
+            expires_ms,
+            now_ms: (context.wall_clock_ms)(),
+        };
+        let Some(clearance) = expiry
+            .clearance()
+            .filter(|_| fresh.is_active_on_source(&self.topic))
+        else {
+            return Ok(false);
+        };
+
+        let unknown = unknown_topics(&context.source, vec![Arc::clone(&self.topic)]).await?;
+        let read = self.kept.contents.clone();
+        self.read_on().await?;
+        if unknown != BTreeSet::from([Arc::clone(&self.topic)]) || self.kept.contents != read {
+            return Ok(false);
+        }
+
+        self.store().await?;
+        delete(context, &self.topic, self.note.ids.destination, clearance).await?;
+        info!(
+            mirror = %context.mirror, topic = %self.topic,
+            "deleted the copy of a deleted topic on {}, because keep_deleted has passed",
+            context.destination.name()
+        );
+        Ok(true)
+    }
+}
+
+/// The next step for a copy after its check.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Wait,
+    ReadOn,
+    Replace,
+    /// The copy is gone, so its state records can go.
+    End,
+}
+
+/// `subscribers` is `None` if they were not searched for.
+pub(super) async fn check_copies(
+    context: &Context,
+    source: &Metadata,
+    notes: Notes,
+    subscribers: Option<&Subscribers>,
+) -> Checked {
+    let mut checked = Checked::default();
+    let reads = stream::iter(notes).map(|(topic, note)| read_copy(context, topic, note));
+    let mut copies = Vec::new();
+    for copy in reads.buffered(AT_ONCE).collect::<Vec<_>>().await {
+        checked.needs_round |= copy.is_none();
+        copies.extend(copy);
+    }
+
+    let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
+    let last_round = surroundings(context, source, plan.as_ref());
+    let needs_groups = |copy: &CheckedCopy<'_>| {
+        copy.is_due(last_round)
+            || (last_round.keep_deleted.is_some() && copy.kept.first_commits.is_none())
+    };
+    let mut fresh = None;
+    if copies.iter().any(needs_groups) {
+        fresh = Some(Box::pin(FreshFacts::read(context)).await);
+    }
+
+    let decisions: Vec<_> = copies
+        .into_iter()
+        .map(|copy| decide(copy, last_round, fresh.as_ref(), subscribers))
+        .collect();
+    for (topic, next) in stream::iter(decisions)
+        .buffered(AT_ONCE)
+        .collect::<Vec<_>>()
+        .await
+    {
+        match next {
+            Some(Next::Wait) => {}
+            Some(Next::ReadOn) => checked.has_more_to_read = true,
+            Some(Next::Replace) => checked.to_replace.push(topic),
+            Some(Next::End) | None => checked.needs_round = true,
+        }
+    }
+    checked
+}
+
+/// `None` if the copy is gone, or cannot be read now.
+async fn read_copy(
+    context: &Context,
+    topic: Arc<str>,
+    note: Unmirrored,
+) -> Option<CheckedCopy<'_>> {
+    let mut copy = CheckedCopy::load(context, topic, note).await.ok()??;
+    match copy.read_on().await {
+        Ok(()) => Some(copy),
+        Err(error) => {
+            copy.store_error(&error).await;
+            None
+        }
+    }
+}
+
+/// `None` after an error.
+async fn decide(
+    mut copy: CheckedCopy<'_>,
+    last_round: Surroundings,
+    fresh: Option<&Result<FreshFacts, StepError>>,
+    subscribers: Option<&Subscribers>,
+) -> (Arc<str>, Option<Next>) {
+    if let Some(subscribers) = subscribers {
+        copy.kept.subscribers = subscribers.get(&copy.topic).cloned().unwrap_or_default();
+    }
+
+    let next = Box::pin(copy.decide(last_round, fresh)).await;
+    if let Err(error) = &next {
+        copy.store_error(error).await;
+    }
+    (copy.topic, next.ok())
+}

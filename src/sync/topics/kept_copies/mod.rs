@@ -1,0 +1,186 @@
+//! Applies `mirror.policy.keep_deleted` to the copies of deleted and recreated topics. This file
+//! decides when they are checked. `domain::topics::kept_copy` decides what becomes of each.
+//!
+//! # Why a removal is safe
+//!
+//! - The topic has been noted as no longer mirrored, so no process appends to the copy.
+//! - The whole copy has been read, so the records that the active cluster never had are known. They
+//!   prevent an expiry. A replacement saves all records first.
+//! - The groups, the source's topics and the direction of a pair are read after that.
+//! - The note is confirmed last, under the coordinator's lease. A failover would have removed it.
+//! - The request names the topic id, so it cannot hit a later topic of the same name.
+//!
+//! `endings` then removes the state records, and a new topic of that name is mirrored as usual.
+
+mod check;
+mod contents;
+mod old_records;
+mod proof;
+mod replacement;
+mod subscribers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
+use truemirror_kafka::cluster::Metadata;
+
+use self::check::check_copies;
+use self::old_records::check_old_records;
+use self::replacement::replace;
+use super::context::Context;
+use super::events::{Checked, Effect, Effects, Event};
+use super::schedule::RETRIES;
+
+/// A replacement reads and writes a whole topic.
+const REPLACED_AT_ONCE: usize = 4;
+
+/// Finding subscribers means describing every group of the active cluster. A deletion is soon
+/// noticed, so later searches are rare.
+const SUBSCRIBER_SEARCH: Duration = Duration::from_mins(10);
+
+/// The pause between two checks while no new topic waits for a replacement. Only an expiry is
+/// delayed by it.
+const IDLE_PAUSE: Duration = Duration::from_mins(1);
+
+/// The deleted and the recreated topics.
+type Notes = BTreeMap<Arc<str>, Unmirrored>;
+
+/// One check runs at a time. It leaves out the topics that are being replaced.
+#[derive(Debug)]
+pub(super) struct KeptCopies {
+    refresh_interval: Duration,
+    /// The last listing of the source; `None` while it is unreachable.
+    source: Option<Arc<Metadata>>,
+    is_checking: bool,
+    replacing: BTreeSet<Arc<str>>,
+    /// The notes and the approvals at the last check. A change calls for another one.
+    notes: Notes,
+    permits: BTreeMap<Arc<str>, Permit>,
+    next_check: Instant,
+    next_search: Instant,
+}
+
+impl KeptCopies {
+    pub(super) fn new(refresh_interval: Duration) -> Self {
+        Self {
+            refresh_interval,
+            source: None,
+            is_checking: false,
+            replacing: BTreeSet::new(),
+            notes: Notes::new(),
+            permits: BTreeMap::new(),
+            next_check: Instant::now(),
+            next_search: Instant::now(),
+        }
+    }
+
+    pub(super) fn on_listed(&mut self, source: Option<Arc<Metadata>>) {
+        self.source = source;
+    }
+
+    /// Starts a check after a change of the notes, and at intervals. Only the mirror's coordinator
+    /// may call this.
+    pub(super) fn check(&mut self, context: &Arc<Context>, effects: &mut Effects) {
+        let Some(source) = self.source.clone().filter(|_| !self.is_checking) else {
+            return;
+        };
+
+        let model = context.states.model();
+        let mut notes = model.unmirrored(&context.mirror);
+        notes.retain(|name, note| {
+            matches!(
+                note.cause,
+                UnmirroredCause::Deleted | UnmirroredCause::Recreated
+            ) && !context.has_ended(name)
+        });
+        let mut permits = model.note_values(NoteKind::RepairAllowed, &context.mirror, Note::permit);
+        permits.retain(|name, _| notes.contains_key(name));
+
+        let now = Instant::now();
+        let is_due = notes != self.notes || permits != self.permits || now >= self.next_check;
+        self.notes.clone_from(&notes);
+        self.permits = permits;
+        let has_work = !notes.is_empty()
+            || !model
+                .noted_topics(NoteKind::OldRecords, &context.mirror)
+                .is_empty();
+        if !is_due || !has_work {
+            return;
+        }
+
+        let searches =
+            now >= self.next_search || subscribers::are_in_flux(context, &notes, SUBSCRIBER_SEARCH);
+        if searches {
+            self.next_search = now + SUBSCRIBER_SEARCH;
+        }
+
+        self.is_checking = true;
+        let is_awaited = notes
+            .values()
+            .any(|note| note.cause == UnmirroredCause::Recreated);
+        self.next_check = now
+            + if is_awaited {
+                self.refresh_interval / 2
+            } else {
+                IDLE_PAUSE
+            };
+        notes.retain(|name, _| !self.replacing.contains(name));
+        let context = Arc::clone(context);
+        effects.push(Effect::run(async move {
+            let subscribers = if searches {
+                subscribers::find(&context, &notes).await
+            } else {
+                None
+            };
+            let checked =
+                Box::pin(check_copies(&context, &source, notes, subscribers.as_ref())).await;
+            Box::pin(check_old_records(&context, &source)).await;
+            Event::CopiesChecked(checked)
+        }));
+    }
+
+    pub(super) fn on_checked(
+        &mut self,
+        context: &Arc<Context>,
+        checked: Checked,
+        effects: &mut Effects,
+    ) {
+        if let Some(name) = &checked.replaced {
+            self.replacing.remove(name);
+        } else {
+            self.is_checking = false;
+        }
+        if checked.needs_round {
+            effects.push(Effect::Retry);
+        }
+
+        let room = REPLACED_AT_ONCE.saturating_sub(self.replacing.len());
+        let must_wait = checked.to_replace.len() > room;
+        if checked.has_more_to_read {
+            self.next_check = Instant::now();
+        } else if checked.needs_round || must_wait {
+            self.next_check = self.next_check.min(Instant::now() + RETRIES.first);
+        }
+        if must_wait {
+            effects.push(Effect::Retry);
+        }
+
+        for name in checked.to_replace.into_iter().take(room) {
+            self.replacing.insert(Arc::clone(&name));
+            let context = Arc::clone(context);
+            effects.push(Effect::run(async move {
+                Box::pin(replace(&context, &name)).await;
+                Event::CopiesChecked(Checked {
+                    replaced: Some(name),
+                    needs_round: true,
+                    ..Checked::default()
+                })
+            }));
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Deletes the rescue topics with the old records of recreated topics once `keep_deleted` has
+//! passed. No other rescue topic expires.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tracing::{debug, info};
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::unmirrored::{KeepReason, OldRecords, Outlook, SavedRecords};
+use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_wire::error_code::ErrorCode;
+
+use super::proof::{FreshFacts, delete, surroundings};
+use crate::topics::context::Context;
+use crate::topics::step_error::StepError;
+
+/// After an error, the next check tries again.
+pub(super) async fn check_old_records(context: &Context, source: &Metadata) {
+    if let Err(error) = check(context, source).await {
+        debug!(mirror = %context.mirror, error = error.text(), "cannot check the rescue topics of recreated topics");
+    }
+}
+
+async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
+    let model = context.states.model();
+    let mut notes = model.old_records(&context.mirror);
+
+    // The time of a rescue topic begins when the old copy is gone. A replacement records the name
+    // before this note, so this order of the reads misses none.
+    let copies = model.kept_copies(&context.mirror).into_values();
+    let being_saved: BTreeSet<_> = copies
+        .filter_map(|copy| Some(copy.rescue?.old_records))
+        .collect();
+    notes.retain(|name, _| !being_saved.contains(name));
+    if notes.is_empty() {
+        return Ok(());
+    }
+
+    let listing = context
+        .destination
+        .refresh(Topics::Named(notes.keys().cloned().collect()))
+        .await?;
+    let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
+    let last_round = surroundings(context, source, plan.as_ref());
+    let now_ms = (context.wall_clock_ms)();
+    let mut fresh = None;
+
+    for (name, note) in notes {
+        let Some(listed) = listing.topics.get(&name) else {
+            continue;
+        };
+        if listed.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
+            context.remove_note(&name, NoteKind::OldRecords).await?;
+        }
+        if !listed.error.is_none() {
+            continue;
+        }
+
+        let saved = note.saved.unwrap_or(SavedRecords {
+            topic_id: listed.topic_id,
+            since_ms: now_ms,
+        });
+        let mut outlook = last_round.expiry(saved.since_ms);
+        if matches!(outlook, Outlook::Expires(at_ms) if at_ms <= now_ms) {
+            if fresh.is_none() {
+                fresh = Some(Box::pin(FreshFacts::read(context)).await);
+            }
+            let expiry = match &fresh {
+                Some(Ok(fresh)) => expire(context, &name, saved, fresh).await,
+                Some(Err(error)) => Err(error.clone()),
+                None => continue,
+            };
+            outlook = expiry
+                .unwrap_or_else(|error| Outlook::Kept(KeepReason::Error(error.text().into())));
+        }
+
+        let new = OldRecords {
+            saved: Some(saved),
+            outlook,
+        };
+        if new != note {
+            context.set_note(&name, Note::OldRecords(new)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the rescue topic if the fresh facts allow it, and returns its outlook.
+async fn expire(
+    context: &Context,
+    name: &Arc<str>,
+    saved: SavedRecords,
+    fresh: &FreshFacts,
+) -> Result<Outlook, StepError> {
+    let outlook = match fresh.consumers(name).reader {
+        Some(group) => Outlook::Kept(KeepReason::Reader(group)),
+        None => fresh.surroundings.expiry(saved.since_ms),
+    };
+    let Outlook::Expires(expires_ms) = outlook else {
+        return Ok(outlook);
+    };
+
+    // The records that the active cluster never had went to another rescue topic.
+    let expiry = Destruction::Expiry {
+        own_records: Some(0),
+        expires_ms,
+        now_ms: (context.wall_clock_ms)(),
+    };
+    if let Some(clearance) = expiry.clearance()
+        && context
+            .read_note(name, NoteKind::OldRecords)
+            .await?
+            .is_some()
+    {
+        delete(context, name, saved.topic_id, clearance).await?;
+        info!(
+            mirror = %context.mirror, rescue_topic = %name,
+            "deleted the old records of a recreated topic on {}, because keep_deleted has passed",
+            context.destination.name()
+        );
+    }
+    Ok(outlook)
+}

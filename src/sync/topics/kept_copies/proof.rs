@@ -1,0 +1,127 @@
+//! Reads the facts that a removal needs anew, and deletes a topic by its id.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::gate::Clearance;
+use truemirror_domain::names::abridged;
+use truemirror_domain::topics::kept_copy::{Consumers, Surroundings};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::delete_topic;
+use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
+use truemirror_removal::ClusterCommits;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::topics::context::Context;
+use crate::topics::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
+
+/// The groups of the destination, and both sites after that.
+pub(super) struct FreshFacts {
+    pub(super) source: Arc<Metadata>,
+    pub(super) surroundings: Surroundings,
+    readers: Readers,
+    commits: ClusterCommits,
+    /// `None` without a pair.
+    directions: Option<BTreeMap<Arc<str>, Direction>>,
+}
+
+impl FreshFacts {
+    pub(super) async fn read(context: &Context) -> Result<Self, StepError> {
+        let destination = &context.destination;
+        let waiting = |error: &dyn Display| StepError::Waiting(error.to_string());
+
+        let readers = reading_groups(destination, context.request_timeout)
+            .await
+            .map_err(|error| waiting(&error))?;
+        let commits = ClusterCommits::read(destination, context.request_timeout).await?;
+        if !commits.hidden.is_empty() {
+            return Err(StepError::refusal(format!(
+                "truemirror may not read the offsets of {} on {}; {}",
+                abridged(&commits.hidden, 5),
+                destination.name(),
+                destination.tools().remedy(&["Describe"], &["--group", "*"])
+            )));
+        }
+
+        let source = context.source.refresh(Topics::All).await?;
+        let plan = match &context.pairing {
+            Some(pairing) => Some(
+                Box::pin(context.states.current_plan(pairing))
+                    .await
+                    .map_err(|error| waiting(&error))?,
+            ),
+            None => None,
+        };
+        Ok(Self {
+            surroundings: surroundings(context, &source, plan.as_ref()),
+            source,
+            readers,
+            commits,
+            directions: plan.map(|plan| plan.unmirrored),
+        })
+    }
+
+    pub(super) fn consumers(&self, topic: &str) -> Consumers {
+        Consumers {
+            reader: self.readers.get(topic).cloned(),
+            offsets: self.commits.of_topic(topic),
+        }
+    }
+
+    /// False if the commands of a pair do not make the source the topic's active cluster.
+    pub(super) fn is_active_on_source(&self, topic: &str) -> bool {
+        self.directions
+            .as_ref()
+            .is_none_or(|directions| directions.get(topic) == Some(&Direction::Source))
+    }
+}
+
+/// `plan` is `None` without a pair.
+pub(super) fn surroundings(
+    context: &Context,
+    source: &Metadata,
+    plan: Option<&Plan>,
+) -> Surroundings {
+    let model = context.states.model();
+    Surroundings {
+        keep_deleted: context.settings.keep_deleted,
+        rescues: context.settings.rescue,
+        survivor: context.survivor(source),
+        is_standby: match plan {
+            Some(plan) => plan.standby.is_some(),
+            None => !model.has_moved_topics(&context.mirror),
+        },
+    }
+}
+
+pub(super) async fn delete(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    _: Clearance,
+) -> Result<(), StepError> {
+    let destination = &context.destination;
+    if topic_id.is_zero() {
+        return Err(StepError::refusal(format!(
+            "{} has no topic ids, and truemirror never deletes a topic by name; delete it manually",
+            destination.name()
+        )));
+    }
+
+    let controller = destination.controller().await?;
+    match delete_topic(&controller, topic, topic_id, context.request_timeout).await {
+        // An earlier attempt has deleted it.
+        Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_ID) => Err(refused(
+            error,
+            &destination.tools(),
+            topic,
+            "Delete",
+            NO_REPLICATION_FACTOR,
+        )),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}

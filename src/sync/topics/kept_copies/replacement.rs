@@ -1,0 +1,210 @@
+//! Makes room for a recreated topic: saves the records of the old copy in rescue topics, and deletes
+//! the copy. Kafka deletes its consumer offsets with it, so they never apply to the new topic.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_domain::gate::{Destruction, Passage};
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::unmirrored::{
+    CopyRescue, OldRecords, Outlook, UnmirroredCause,
+};
+use truemirror_domain::topics::replication::Replication;
+use truemirror_domain::topics::rescue::next_rescue_topic;
+use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
+use truemirror_rescue::{Rescue, RescueError, RescueParts};
+
+use super::check::CheckedCopy;
+use super::proof::{FreshFacts, delete};
+use crate::topics::context::Context;
+use crate::topics::describe::{at_destination, count};
+use crate::topics::recreate::DRAIN;
+use crate::topics::rescue::rescue_error;
+use crate::topics::step_error::StepError;
+
+/// Partitions that are saved at the same time.
+const SAVED_AT_ONCE: usize = 8;
+
+/// If anything has changed meanwhile, the copy stays, and the next check decides again.
+pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
+    sleep(DRAIN).await;
+
+    let note = context
+        .states
+        .model()
+        .note(&NoteKind::Unmirrored.of(&context.mirror, topic));
+    let note = note.as_ref().and_then(Note::unmirrored).copied();
+    if let Some(note) = note.filter(|note| note.cause == UnmirroredCause::Recreated)
+        && let Ok(Some(mut copy)) = CheckedCopy::load(context, Arc::clone(topic), note).await
+        && let Err(error) = save_and_delete(context, &mut copy).await
+    {
+        copy.store_error(&error).await;
+    }
+}
+
+async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(), StepError> {
+    let topic = &Arc::clone(&copy.topic);
+    copy.read_on().await?;
+    let saved = copy.kept.contents.clone();
+
+    // The outlook covers every record: by `keep_deleted`, or by an operator's approval.
+    let repair = Destruction::Repair {
+        unpermitted_records: 0,
+        rescues: context.settings.rescue,
+    };
+    let clearance = match repair.passage() {
+        Passage::Open(clearance) => clearance,
+        Passage::AfterRescue(due) => {
+            Box::pin(save_records(context, copy)).await?;
+            due.rescued()
+        }
+        Passage::Closed => return Ok(()),
+    };
+
+    let fresh = Box::pin(FreshFacts::read(context)).await?;
+    copy.read_on().await?;
+    let old_id = copy.note.ids.source;
+    let has_new_topic = fresh
+        .source
+        .id_of(topic)
+        .is_some_and(|id| id != old_id || id.is_zero());
+    let is_due =
+        copy.outlook(fresh.surroundings, Some(fresh.consumers(topic))) == Outlook::Replacing;
+    if !has_new_topic
+        || !is_due
+        || !fresh.is_active_on_source(topic)
+        || !saved.is_complete
+        || copy.kept.contents != saved
+    {
+        return Ok(());
+    }
+
+    copy.store().await?;
+    delete(context, topic, copy.note.ids.destination, clearance).await?;
+    info!(
+        mirror = %context.mirror, %topic,
+        "deleted the old copy of a recreated topic on {}; the new topic is mirrored next",
+        context.destination.name()
+    );
+
+    // The note may have ended by now, and then it needs no outlook.
+    copy.kept.outlook = Outlook::Replacing;
+    copy.store().await.ok();
+    Ok(())
+}
+
+async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(), StepError> {
+    let names = match copy.kept.rescue.clone() {
+        Some(names) => names,
+        None => name_rescue_topics(context, &copy.topic),
+    };
+    copy.kept.rescue = Some(names.clone());
+    copy.store().await?;
+    // Without this note, the rescue topic would pass for one with lost records.
+    context
+        .set_note(&names.old_records, Note::OldRecords(OldRecords::default()))
+        .await?;
+
+    let mut old_offsets = Vec::new();
+    let mut own_offsets = Vec::new();
+    for (index, partition) in &copy.kept.contents.partitions {
+        let own_from = partition.own_from.unwrap_or(partition.records_end);
+        old_offsets.push((*index, 0..own_from));
+        own_offsets.push((*index, own_from..partition.records_end));
+    }
+    save_offsets(context, copy, &names.old_records, old_offsets).await?;
+    save_offsets(context, copy, &names.own_records, own_offsets).await
+}
+
+fn name_rescue_topics(context: &Context, topic: &str) -> CopyRescue {
+    let now_ms = (context.wall_clock_ms)();
+    let destination = context.destination.leaders();
+    let mut taken: Vec<_> = context
+        .states
+        .model()
+        .old_records(&context.mirror)
+        .into_keys()
+        .collect();
+    taken.extend(destination.topics.keys().cloned());
+
+    let old_records = next_rescue_topic(topic, now_ms, &taken);
+    CopyRescue {
+        own_records: next_rescue_topic(topic, now_ms, [&old_records]),
+        old_records,
+    }
+}
+
+/// Creates the rescue topic only if there is a record at these offsets.
+async fn save_offsets(
+    context: &Context,
+    copy: &CheckedCopy<'_>,
+    rescue_topic: &Arc<str>,
+    mut offsets: Vec<(i32, Range<i64>)>,
+) -> Result<(), StepError> {
+    offsets.retain(|(_, range)| !range.is_empty());
+    if offsets.is_empty() {
+        return Ok(());
+    }
+
+    let topic = &copy.topic;
+    let step_error = |error| rescue_error(context, topic, rescue_topic, error);
+    let parts = rescue_parts(context, copy, rescue_topic).await?;
+    let rescue = Rescue::new(parts).map_err(step_error)?.without_original();
+
+    let saves = stream::iter(offsets).map(|(index, range)| save_partition(&rescue, index, range));
+    let saved: Result<Vec<_>, _> = saves.buffer_unordered(SAVED_AT_ONCE).try_collect().await;
+    rescue.close().await;
+    saved.map_err(step_error)?;
+
+    info!(mirror = %context.mirror, %topic, %rescue_topic, "saved records of the old copy of a recreated topic");
+    Ok(())
+}
+
+async fn save_partition(
+    rescue: &Rescue,
+    index: i32,
+    offsets: Range<i64>,
+) -> Result<i64, RescueError> {
+    let mut unlimited_room = u64::MAX;
+    rescue
+        .save_within(index, offsets, &mut unlimited_room)
+        .await
+}
+
+async fn rescue_parts(
+    context: &Context,
+    copy: &CheckedCopy<'_>,
+    rescue_topic: &Arc<str>,
+) -> Result<RescueParts, StepError> {
+    let listed = at_destination(context, &copy.topic).await?;
+    let listed =
+        listed.ok_or_else(|| StepError::Waiting("the old copy no longer exists".into()))?;
+
+    let replication = Replication {
+        configured: context.settings.replication_factor,
+        original: replication_factor_of(&listed),
+        replaced: 0,
+    };
+    let controller = context.destination.controller().await?;
+    Ok(RescueParts {
+        source: context.source.clone(),
+        destination: context.destination.clone(),
+        topic: Arc::clone(&copy.topic),
+        source_topic_id: copy.note.ids.source,
+        destination_topic_id: copy.note.ids.destination,
+        partitions: count(&listed),
+        rescue_topic: Arc::clone(rescue_topic),
+        replication_factor: choose_replication_factor(
+            &context.destination,
+            &controller,
+            rescue_topic,
+            replication,
+        )
+        .await,
+        request_timeout: context.request_timeout,
+        wall_clock_ms: context.wall_clock_ms,
+    })
+}

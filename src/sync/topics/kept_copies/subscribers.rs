@@ -1,0 +1,57 @@
+//! Finds the groups on the active cluster that still subscribe to a deleted topic. They are the
+//! best sign that the deletion was a mistake.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::debug;
+use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
+use truemirror_kafka::consumer_groups::readers::active_groups;
+
+use super::Notes;
+use crate::topics::context::Context;
+
+/// The most groups that the note of a copy names.
+const NAMED_GROUPS: usize = 20;
+
+/// By topic.
+pub(super) type Subscribers = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+
+/// True if a topic has subscribers, or was deleted within the `recent` time.
+pub(super) fn are_in_flux(context: &Context, notes: &Notes, recent: Duration) -> bool {
+    let now_ms = (context.wall_clock_ms)();
+    let is_recent = |since_ms: i64| Duration::from_millis(now_ms.abs_diff(since_ms)) < recent;
+    let copies = context.states.model().kept_copies(&context.mirror);
+
+    notes.values().any(|note| is_recent(note.since_ms))
+        || copies.values().any(|copy| !copy.subscribers.is_empty())
+}
+
+/// `None` if the groups cannot be described now.
+pub(super) async fn find(context: &Context, notes: &Notes) -> Option<Subscribers> {
+    let is_deleted = |topic: &Arc<str>| {
+        notes
+            .get(topic)
+            .is_some_and(|note| note.cause == UnmirroredCause::Deleted)
+    };
+    let mut subscribers = Subscribers::new();
+    if !notes.keys().any(is_deleted) {
+        return Some(subscribers);
+    }
+
+    let groups = active_groups(&context.source, &|_| true, context.request_timeout).await;
+    if let Err(error) = &groups {
+        debug!(mirror = %context.mirror, %error, "cannot search for subscribers of deleted topics");
+    }
+
+    for (group, active) in groups.ok()? {
+        for topic in active.subscribed.into_iter().filter(is_deleted) {
+            let of_topic = subscribers.entry(topic).or_default();
+            if of_topic.len() < NAMED_GROUPS {
+                of_topic.push(Arc::clone(&group));
+            }
+        }
+    }
+    Some(subscribers)
+}

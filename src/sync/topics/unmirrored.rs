@@ -1,0 +1,385 @@
+//! Finds the topics that the source has deleted or recreated, and those that the configuration no
+//! longer selects, and keeps their notes up to date. `domain::topics::unmirrored` has the rules.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::{info, warn};
+use truemirror_config::OnUnselected;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::failback::snapshot::{Direction, Link};
+use truemirror_domain::shard::UnmirroredChange;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::ending::{is_gone, is_kept_copy_gone};
+use truemirror_domain::topics::unmirrored::{Original, StandbyTopic, Survivor};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::Metadata;
+
+use super::context::Context;
+use super::events::{Effect, Effects, Event};
+use super::selection::Selection;
+
+/// The most topics that the note of a wiped source has. The return of any one refutes the note.
+const WIPED_SAMPLE: usize = 100;
+
+/// A listing of the source, with the recorded topics that it is known to lack. A listing alone also
+/// lacks the topics that truemirror may not describe.
+#[derive(Clone, Copy)]
+pub(super) struct SourceTopics<'s> {
+    pub(super) listing: &'s Metadata,
+    pub(super) absent: &'s BTreeSet<Arc<str>>,
+}
+
+impl SourceTopics<'_> {
+    fn original(self, name: &str) -> Original {
+        match self.listing.id_of(name) {
+            Some(id) => Original::Listed(id),
+            None if self.absent.contains(name) => Original::Absent,
+            None => Original::Unknown,
+        }
+    }
+}
+
+/// A topic whose standby is the destination.
+struct StandbyCopy {
+    /// `None` unless the records say which topic the destination has copied, and it still has that
+    /// copy.
+    ids: Option<BySide<TopicId>>,
+    is_deselected: bool,
+}
+
+/// The findings of the last round. A lagging broker can show an old state, so a note needs the same
+/// finding in two rounds.
+#[derive(Debug, Default)]
+pub(super) struct UnmirroredTopics {
+    /// The topics that are due to get a note, or another one.
+    unnoted: BTreeMap<Arc<str>, UnmirroredCause>,
+    is_wipe_unnoted: bool,
+}
+
+impl UnmirroredTopics {
+    /// The topics that get no owner and no step. A recreated topic does not wait for its note,
+    /// because old brokers serve fetches by name.
+    pub(super) fn set_aside(&self, context: &Context) -> BTreeSet<Arc<str>> {
+        let mut topics = context.states.model().hidden_topics(&context.mirror);
+        let recreated = self
+            .unnoted
+            .iter()
+            .filter(|(_, cause)| **cause == UnmirroredCause::Recreated);
+        topics.extend(recreated.map(|(name, _)| Arc::clone(name)));
+        topics
+    }
+
+    /// True for a topic that must not fail, because it is about to get a note.
+    pub(super) fn awaits_note(&self, name: &str) -> bool {
+        self.unnoted.contains_key(name)
+    }
+
+    /// True until the state topic says that the source was wiped. A topic that the mirror began
+    /// with before would pass for a survivor.
+    pub(super) const fn holds_back_new_topics(&self) -> bool {
+        self.is_wipe_unnoted
+    }
+
+    /// Takes the listings of a round.
+    pub(super) fn review(
+        &mut self,
+        context: &Arc<Context>,
+        selection: &Selection,
+        source: Option<SourceTopics<'_>>,
+        destination: &Metadata,
+        effects: &mut Effects,
+    ) {
+        let model = context.states.model();
+        let records = model.all_topics(&context.mirror);
+        let mut notes = model.unmirrored(&context.mirror);
+        notes.retain(|_, note| note.hides_records());
+
+        let round = Round {
+            context,
+            selection,
+            source,
+            destination,
+            records: &records,
+            notes: &notes,
+        };
+        let copies = round.standby_copies();
+        let survivor = match source {
+            Some(source) => self.review_wipe(&round, source.listing, &copies, effects),
+            None => Survivor::None,
+        };
+
+        let before = std::mem::take(&mut self.unnoted);
+        let mut changes = Vec::new();
+        for (name, copy) in copies {
+            let noted = notes.get(&name).map(|note| note.cause);
+            let note = copy.and_then(|copy| round.note_for(&name, &copy, survivor));
+            let cause = note.map(|note| note.cause);
+            if cause == noted {
+                continue;
+            }
+
+            effects.push(Effect::Retry);
+            self.unnoted
+                .extend(cause.map(|cause| (Arc::clone(&name), cause)));
+            let is_of_listing = matches!(
+                cause,
+                Some(UnmirroredCause::Deleted | UnmirroredCause::Recreated)
+            );
+            if !is_of_listing || before.get(&name).copied() == cause {
+                let state_epoch = records.get(&name).map(|record| record.state_epoch);
+                changes.push(UnmirroredChange {
+                    topic: name,
+                    state_epoch,
+                    note,
+                });
+            }
+        }
+
+        if context.coordinates() && !changes.is_empty() {
+            effects.push(Effect::run(write(
+                Arc::clone(context),
+                changes,
+                selection.on_unselected(),
+            )));
+        }
+    }
+
+    /// Notes that the source has lost all topics, or ends that note.
+    fn review_wipe(
+        &mut self,
+        round: &Round<'_>,
+        source: &Metadata,
+        copies: &BTreeMap<Arc<str>, Option<StandbyCopy>>,
+        effects: &mut Effects,
+    ) -> Survivor {
+        let context = round.context;
+        let lost: Vec<TopicId> = copies
+            .iter()
+            .filter(|(name, _)| {
+                round
+                    .notes
+                    .get(*name)
+                    .is_none_or(|note| note.cause == UnmirroredCause::Recreated)
+            })
+            .filter_map(|(name, copy)| Some((name, copy.as_ref()?.ids?.source)))
+            .filter(|(name, id)| is_gone(*id, source.id_of(name)))
+            .map(|(_, id)| id)
+            .take(WIPED_SAMPLE)
+            .collect();
+
+        let was_unnoted = std::mem::take(&mut self.is_wipe_unnoted);
+        if let Some(wiped) = context.states.model().wiped_topics(&context.mirror) {
+            let is_back = source
+                .topics
+                .values()
+                .any(|topic| !topic.topic_id.is_zero() && wiped.contains(&topic.topic_id));
+            if is_back || lost.is_empty() {
+                effects.extend(write_wipe(context, None));
+                effects.push(Effect::Retry);
+            }
+            return Survivor::None;
+        }
+        if lost.is_empty() && round.notes.is_empty() {
+            return Survivor::None;
+        }
+
+        let survivor = context.survivor(source);
+        if survivor == Survivor::None && !lost.is_empty() {
+            self.is_wipe_unnoted = true;
+            effects.push(Effect::Retry);
+            if was_unnoted {
+                effects.extend(write_wipe(context, Some(lost)));
+            }
+        }
+        survivor
+    }
+}
+
+/// The facts of one round.
+struct Round<'r> {
+    context: &'r Arc<Context>,
+    selection: &'r Selection,
+    source: Option<SourceTopics<'r>>,
+    destination: &'r Metadata,
+    records: &'r BTreeMap<Arc<str>, TopicValue>,
+    notes: &'r BTreeMap<Arc<str>, Unmirrored>,
+}
+
+impl Round<'_> {
+    /// The topics that have a note or may need one; `None` for those that must not have one.
+    fn standby_copies(&self) -> BTreeMap<Arc<str>, Option<StandbyCopy>> {
+        let context = self.context;
+        let pairing = context.pairing.as_deref();
+        let stopped_by_pair = context.stopped_by_pair();
+        let plan = LazyCell::new(|| pairing.map(Pairing::plan));
+
+        let unstopped = self
+            .records
+            .iter()
+            .filter(|(_, record)| record.desired != DesiredState::Stopped);
+        let lost_since_stop = stopped_by_pair.iter().filter(|(name, ids)| {
+            self.source
+                .is_some_and(|source| is_gone(ids.source, source.listing.id_of(name)))
+        });
+        let names: BTreeSet<_> = unstopped
+            .map(|(name, _)| name)
+            .chain(lost_since_stop.map(|(name, _)| name))
+            .chain(self.notes.keys())
+            .collect();
+        let finished = context.states.model().finished(&context.mirror);
+
+        let mut copies = BTreeMap::new();
+        for name in names.into_iter().filter(|name| !finished.has(name)) {
+            let record = self.records.get(name);
+            let note = self.notes.get(name);
+            let is_mirrored = record.is_some_and(|record| record.desired != DesiredState::Stopped);
+
+            // `endings` removes such a note together with the topic's records.
+            let is_ending = note.is_some_and(|note| {
+                is_kept_copy_gone(note, self.destination.id_of(name), pairing.is_some())
+            });
+            if is_ending && record.is_some() {
+                continue;
+            }
+
+            // After a switch or a failover, the standby has the topic before it is mirrored.
+            let awaits_turn = || match plan.as_ref() {
+                _ if record.is_some_and(TopicValue::is_unfinished) => false,
+                Some(plan) if plan.link == Link::Unreadable => note.is_some(),
+                Some(plan) => plan.direction_of(name) == Direction::Source,
+                None => false,
+            };
+            let copy = (is_mirrored || awaits_turn()).then(|| StandbyCopy {
+                ids: self.ids_of(name, stopped_by_pair.get(name).copied()),
+                is_deselected: if note.is_some() {
+                    self.selection.is_outside(name)
+                } else {
+                    is_mirrored && self.selection.keeps_unselected(name)
+                },
+            });
+            copies.insert(Arc::clone(name), copy);
+        }
+        copies
+    }
+
+    fn ids_of(
+        &self,
+        name: &Arc<str>,
+        stopped_by_pair: Option<BySide<TopicId>>,
+    ) -> Option<BySide<TopicId>> {
+        let context = self.context;
+        let noted = self
+            .notes
+            .get(name)
+            .filter(|note| note.cause != UnmirroredCause::Deselected);
+        let recorded = self.records.get(name).and_then(TopicValue::current_ids);
+
+        // An operator who starts a topic accepts whatever the source has under its name.
+        let is_chosen = || {
+            context
+                .states
+                .model()
+                .note(&NoteKind::Chosen.of(&context.mirror, name))
+                .is_some()
+        };
+        let of_pair =
+            || stopped_by_pair.filter(|_| self.selection.filter().matches(name) && !is_chosen());
+
+        let ids = noted.map(|note| note.ids).or(recorded).or_else(of_pair)?;
+        let copy = self
+            .destination
+            .id_of(name)
+            .filter(|id| ids.destination.may_be(*id))?;
+        Some(BySide {
+            destination: copy,
+            ..ids
+        })
+    }
+
+    fn note_for(
+        &self,
+        name: &Arc<str>,
+        copy: &StandbyCopy,
+        survivor: Survivor,
+    ) -> Option<Unmirrored> {
+        let topic = StandbyTopic {
+            is_deselected: copy.is_deselected,
+            copied_from: copy.ids.map(|ids| ids.source),
+            original: self
+                .source
+                .map_or(Original::Unknown, |source| source.original(name)),
+            survivor,
+            noted: self.notes.get(name).map(|note| note.cause),
+        };
+        Some(Unmirrored {
+            cause: topic.cause()?,
+            since_ms: (self.context.wall_clock_ms)(),
+            ids: copy.ids.unwrap_or_default(),
+        })
+    }
+}
+
+async fn write(
+    context: Arc<Context>,
+    changes: Vec<UnmirroredChange>,
+    on_unselected: OnUnselected,
+) -> Event {
+    let mirror = &context.mirror;
+    if context
+        .states
+        .change_unmirrored(mirror, changes.clone())
+        .await
+        .is_err()
+    {
+        return Event::Written { succeeded: false };
+    }
+
+    let source = context.source.name();
+    let destination = context.destination.name();
+    for UnmirroredChange { topic, note, .. } in changes {
+        match note.map(|note| note.cause) {
+            Some(UnmirroredCause::Deleted) => info!(
+                %mirror, %topic,
+                "the topic was deleted on {source}, so it is no longer mirrored; {destination} \
+                 keeps its copy"
+            ),
+            Some(UnmirroredCause::Recreated) => info!(
+                %mirror, %topic,
+                "the topic was deleted and recreated on {source}; {destination} has the old records"
+            ),
+            Some(UnmirroredCause::Deselected) => {
+                let message = format!(
+                    "mirror.topics does not select the topic, so it is no longer mirrored. It \
+                     stays read-only on {destination}: select it again to continue, or make it \
+                     writable with truemirror failover --topics"
+                );
+                match on_unselected {
+                    OnUnselected::Keep => warn!(%mirror, %topic, "{message}"),
+                    OnUnselected::Stop => info!(%mirror, %topic, "{message}"),
+                }
+            }
+            Some(UnmirroredCause::Finished) | None => {}
+        }
+    }
+    Event::Written { succeeded: true }
+}
+
+fn write_wipe(context: &Arc<Context>, lost: Option<Vec<TopicId>>) -> Option<Effect> {
+    let context = context.coordinates().then(|| Arc::clone(context))?;
+    Some(Effect::run(async move {
+        let no_topic = Arc::default();
+        let written = match lost {
+            Some(lost) => context.set_note(&no_topic, Note::SourceWiped(lost)).await,
+            None => context.remove_note(&no_topic, NoteKind::SourceWiped).await,
+        };
+        Event::Written {
+            succeeded: written.is_ok(),
+        }
+    }))
+}
