@@ -96,6 +96,7 @@ pub(super) struct Deployment {
     pub(super) fill_method: Option<&'static str>,
     /// Further lines of `[[mirror]]`.
     pub(super) keys: String,
+    pub(super) keep_deleted: Option<Duration>,
     /// The cluster that the single file of a pair calls the source.
     pub(super) first_active: Option<String>,
     /// The value of `[mirror.groups]`.
@@ -126,6 +127,7 @@ impl Deployment {
             has_stopped_topics: false,
             fill_method: None,
             keys: String::new(),
+            keep_deleted: None,
             first_active: None,
             groups: one_of(&GROUP_KEYS),
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
@@ -165,6 +167,11 @@ impl Deployment {
             None => String::new(),
         };
 
+        let keep_deleted = self
+            .keep_deleted
+            .map(|time| format!("policy.keep_deleted = '{}s'", time.as_secs()))
+            .unwrap_or_default();
+
         let text = format!(
             r#"
             listener.bind = "127.0.0.1:{port}"
@@ -187,6 +194,7 @@ impl Deployment {
             groups = {{ {groups} }}
             {fill}
             {keys}
+            {keep_deleted}
             policy.on_divergence = "{on_divergence}"
             policy.rescue = {rescue}
             "#

@@ -14,6 +14,7 @@
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
 //! | `runbook/lost_work` | a disaster under applications that read one topic and write another |
 //! | `runbook/life` | a pair whose topics, groups, rights and clusters change, and whose sites die or are split |
+//! | `runbook/churn` | a pair whose topics are deleted, recreated and excluded at any moment |
 //! | `runbook/outages` | a planned stop during which the source is away for some seconds |
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
@@ -73,6 +74,8 @@ enum Kind {
     OneWay,
     /// The source dies under applications that turn input into output.
     LostWork,
+    /// Teams delete, recreate and exclude topics, also during outages and moves.
+    Churn,
 }
 
 /// `mirror.fill.method` and the destination's cleaner. The seeds of old sources take them in turn.
@@ -147,6 +150,14 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         }
 
         let world = World::new(story.clone(), kind != Kind::WaysBack);
+        if kind == Kind::Churn {
+            tokio::select! {
+                () = world.go_on() => {}
+                () = broker_faults::cause(&world) => {}
+                () = Box::pin(runbook::churn::pass_week(&world)) => {}
+            }
+            return Ways::new();
+        }
         tokio::select! {
             () = world.go_on() => {}
             () = broker_faults::cause(&world) => {}
@@ -235,6 +246,11 @@ fn three_hosts_with_cut_paths_are_as_good_as_the_best() {
 #[test]
 fn the_life_of_a_pair_needs_only_the_printed_remedies() {
     assert_all_pass(Kind::Life, 40, &[]);
+}
+
+#[test]
+fn no_record_of_a_deleted_topic_disappears_before_its_time() {
+    assert_all_pass(Kind::Churn, 24, &[]);
 }
 
 #[test]

@@ -23,6 +23,7 @@ use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::groups::*;
+use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, encode};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::topics::ALL_RIGHTS;
@@ -47,6 +48,8 @@ pub(crate) struct Group {
     pub(crate) is_streams: bool,
     /// An application consumes, so that nobody else may commit.
     pub(crate) has_consumers: bool,
+    /// The topics to which that application subscribes.
+    pub(crate) subscription: Vec<Arc<str>>,
     /// Its partition of `__consumer_offsets` has no leader, so no broker lists the group.
     pub(crate) has_lost_coordinator: bool,
     /// By instance id.
@@ -338,7 +341,12 @@ impl State {
                         member.metadata.clone()
                     }
                 });
+                let subscription = ConsumerProtocolSubscription {
+                    topics: group.subscription.clone(),
+                    ..ConsumerProtocolSubscription::default()
+                };
                 let consumer = DescribedGroupMember::default()
+                    .with_member_metadata(encode(&subscription).unwrap())
                     .with_client_id("consumer-1".into())
                     .with_client_host("/10.0.0.7".into());
                 metadata

@@ -19,6 +19,7 @@ mod readiness;
 mod stage;
 mod table;
 mod true_verdicts;
+mod unmirrored;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -38,6 +39,7 @@ mod arranged {
         topic_that_the_standby_excludes,
     };
     pub(super) use super::table::*;
+    pub(super) use super::unmirrored::pair_after_an_ordinary_week;
 }
 
 /// Makes two tests of each function of [`arranged`].
@@ -65,6 +67,7 @@ situations! {
     pair_without_processes,
     pair_right_after_a_kill,
     pair_with_a_recreated_topic,
+    pair_after_an_ordinary_week,
     pair_with_topics_on_both_clusters,
     pair_with_a_write_on_the_standby,
     pair_with_a_group_on_the_standby,

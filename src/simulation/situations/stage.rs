@@ -105,6 +105,12 @@ impl Stage {
         );
     }
 
+    pub(super) fn edit_configuration(&self, host: Host, old: &str, new: &str) {
+        let text = std::fs::read_to_string(self.path_of(host)).unwrap();
+        assert!(text.contains(old), "the configuration has no {old}");
+        self.configure(host, &text.replace(old, new));
+    }
+
     /// Kills the earlier process of this host, if there is one.
     pub(super) async fn start(&mut self, host: Host) {
         self.start_together(&[host]).await;
@@ -137,6 +143,14 @@ impl Stage {
         let text = self.metrics[&host].text().unwrap();
         let line = text.lines().find(|line| line.starts_with(name)).unwrap();
         line.rsplit(' ').next().unwrap().parse().unwrap()
+    }
+
+    pub(super) fn metric_series(&self, host: Host) -> Vec<String> {
+        let text = self.metrics[&host].text().unwrap();
+        let samples = text.lines().filter(|line| !line.starts_with('#'));
+        samples
+            .map(|line| line.rsplit_once(' ').unwrap().0.to_owned())
+            .collect()
     }
 
     pub(super) async fn kill(&mut self, host: Host) {

@@ -1,6 +1,7 @@
 //! The operator of a journey: follows `docs/runbook/` through failovers and ways back, and checks
 //! the promises after each step.
 
+pub(super) mod churn;
 mod cut_paths;
 pub(super) mod life;
 mod lost_work;

@@ -87,6 +87,9 @@ impl Operator<'_> {
             for finding in statements::findings(verdict) {
                 let text = statements::text_of(finding);
                 info!(side = site, text, "status");
+                if finding["code"] == "no-longer-mirrored" {
+                    continue;
+                }
 
                 if finding["severity"] != "note" && text.contains("set on_divergence = ") {
                     self.allow_repairs(site);

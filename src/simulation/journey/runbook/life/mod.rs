@@ -11,6 +11,7 @@ mod waiting_repairs;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::info;
@@ -87,10 +88,12 @@ pub(in crate::journey) async fn live(world: &World) {
     // Two files do not say which cluster is active at the first start. Then the first records do,
     // so they come before the start.
     let has_one_file = chance(50);
+    let keep_deleted = chance(50).then_some(Duration::from_secs(20));
     for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
         cluster.state().add_authorizer();
         let mut mirror = mirror.borrow_mut();
         mirror.keys = KEYS.to_owned();
+        mirror.keep_deleted = keep_deleted;
         mirror.is_installed = has_one_file;
         mirror.first_active = has_one_file.then(|| world.clusters[0].bootstrap_servers().remove(0));
         let policy = one_of(&["recreate", "recreate", "truncate", "truncate", "fail"]);

@@ -1,0 +1,568 @@
+//! Teams delete, recreate and exclude topics, and operators finish some.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use truemirror_domain::topics::write_fence::denial;
+use truemirror_domain::types::TopicPartition;
+
+use super::play;
+use super::stage::{Stage, log_of, produce};
+use super::table::{EAST, INTO_WEST, WEST, configuration, configure_pair};
+use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka};
+
+const KEEP_DELETED: Duration = Duration::from_mins(6);
+const POLICY: &str = "policy.keep_deleted = '6m'\n";
+const FENCE: &str = "policy.fence_standby = true\n";
+
+/// The applications may write to topics whose names begin with `t`.
+const TOPIC: &str = "tickets";
+const SELECTION: &str = r#"topics.include = ["orders", "invoices", "t.*"]"#;
+
+/// Creates `tickets` with 10 records, all of which the group `support` has consumed.
+fn create_tickets(stage: &Stage) {
+    create(&stage.east, TOPIC, 1, 10);
+    commit(&stage.east, 10);
+}
+
+fn create(cluster: &Kafka, topic: &str, partitions: usize, records: i64) {
+    cluster.change(|state| state.create_topic(topic, partitions, Configs::new()));
+    produce(cluster, topic, records);
+}
+
+fn delete(cluster: &Kafka, topic: &str) {
+    cluster.change(|state| state.delete_topic(topic));
+}
+
+fn commit(cluster: &Kafka, offset: i64) {
+    let commit = Commit {
+        offset,
+        ..Commit::default()
+    };
+    cluster.state().group("support").offsets = [(TopicPartition::new(TOPIC, 0), commit)].into();
+}
+
+fn committed(cluster: &Kafka) -> Option<i64> {
+    let mut state = cluster.state();
+    Some(
+        state
+            .group("support")
+            .offsets
+            .get(&TopicPartition::new(TOPIC, 0))?
+            .offset,
+    )
+}
+
+fn has_topic(cluster: &Kafka, topic: &str) -> bool {
+    cluster.state().topics.contains_key(topic)
+}
+
+fn is_fenced(cluster: &Kafka, topic: &str) -> bool {
+    cluster.state().denies_write(topic, APPLICATIONS)
+}
+
+/// The number of records in each rescue topic of `west`, oldest first.
+fn rescued(stage: &Stage) -> Vec<usize> {
+    let state = stage.west.state();
+    let rescue_topics = state
+        .topics
+        .iter()
+        .filter(|(name, _)| name.contains(".diverged."));
+    rescue_topics
+        .map(|(_, topic)| {
+            topic
+                .partitions
+                .iter()
+                .map(|partition| partition.log.committed().len())
+                .sum()
+        })
+        .collect()
+}
+
+fn assert_mirrored(stage: &Stage, topic: &str) {
+    assert_eq!(
+        log_of(&stage.west, topic).committed(),
+        log_of(&stage.east, topic).committed()
+    );
+}
+
+async fn start_pair(stage: &mut Stage, policy: &str) {
+    create_tickets(stage);
+    configure_pair(stage, &format!("{FENCE}{policy}"));
+    stage.edit_configuration(
+        WEST,
+        r#"topics.include = ["orders", "invoices"]"#,
+        SELECTION,
+    );
+    stage.start_together(&[WEST, EAST]).await;
+}
+
+async fn start_mirror(stage: &mut Stage, policy: &str) {
+    create_tickets(stage);
+    stage.configure(
+        INTO_WEST,
+        &(configuration(&stage.east, &stage.west) + policy),
+    );
+    stage.edit_configuration(
+        INTO_WEST,
+        r#"topics.include = ["orders", "invoices"]"#,
+        SELECTION,
+    );
+    stage.start(INTO_WEST).await;
+}
+
+async fn change_selection(stage: &mut Stage, old: &str, new: &str) {
+    stage.edit_configuration(WEST, old, new);
+    stage.start_together(&[WEST, EAST]).await;
+}
+
+async fn outlive_keep_deleted(stage: &mut Stage) {
+    sleep(KEEP_DELETED).await;
+    stage.settle().await;
+}
+
+pub(super) async fn pair_after_an_ordinary_week(stage: &mut Stage) {
+    for topic in ["test-run", "traces", "transfers"] {
+        create(&stage.east, topic, 1, 5);
+    }
+    start_pair(stage, "policy.keep_deleted = '7d'\n").await;
+
+    delete(&stage.east, "test-run");
+    delete(&stage.east, TOPIC);
+    create(&stage.east, TOPIC, 2, 3);
+    stage.settle().await;
+    stage.operate(WEST, "finish --topics transfers --yes").await;
+    change_selection(
+        stage,
+        SELECTION,
+        &format!("{SELECTION}\ntopics.exclude = ['traces']"),
+    )
+    .await;
+
+    stage.record_with_json(WEST, "status").await;
+    for command in ["status", "check", "plan", "describe"] {
+        stage.record(EAST, command).await;
+    }
+    for command in [
+        "check",
+        "plan",
+        "switch --to west --dry-run",
+        "failover --to west --max-loss 0 --dry-run",
+        "failover --to west --topics test-run --dry-run",
+        "recover --topics test-run",
+    ] {
+        stage.record(WEST, command).await;
+    }
+}
+
+#[test]
+fn the_copy_of_a_deleted_topic_expires_and_frees_its_name() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        delete(&stage.east, TOPIC);
+        sleep(KEEP_DELETED.mul_f64(0.99)).await;
+        assert_eq!(log_of(&stage.west, TOPIC).committed().len(), 10);
+        stage.expect(EAST, "status", 0, "expires at").await;
+
+        stage.settle().await;
+        stage.settle().await;
+        assert!(!has_topic(&stage.west, TOPIC) && !is_fenced(&stage.west, TOPIC));
+        assert!(!stage.has_finding(WEST, "no-longer-mirrored").await);
+
+        create(&stage.east, TOPIC, 1, 2);
+        stage.settle().await;
+        assert_mirrored(stage, TOPIC);
+    });
+}
+
+#[test]
+fn a_copy_does_not_expire_after_any_sign_of_use_or_of_a_disaster() {
+    type Change = fn(&Stage);
+    let cases: [(Change, &str); 3] = [
+        (
+            |stage| produce(&stage.west, TOPIC, 1),
+            "a client has written",
+        ),
+        (
+            |stage| commit(&stage.west, 4),
+            "group support has committed",
+        ),
+        (
+            |stage| {
+                ["orders", "invoices"]
+                    .into_iter()
+                    .for_each(|topic| delete(&stage.east, topic))
+            },
+            "may have been wiped",
+        ),
+    ];
+
+    for (event, reason) in cases {
+        play(async |stage| {
+            start_mirror(stage, POLICY).await;
+            delete(&stage.east, TOPIC);
+            stage.settle().await;
+            event(stage);
+            outlive_keep_deleted(stage).await;
+
+            let status = stage.run(INTO_WEST, "status").await.stdout;
+            assert!(
+                has_topic(&stage.west, TOPIC) && status.contains(reason),
+                "{status}"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_switch_leaves_a_deleted_topic_out_and_ends_its_expiry() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        delete(&stage.east, TOPIC);
+        stage.operate(WEST, "switch --to west --yes").await;
+        outlive_keep_deleted(stage).await;
+
+        assert!(is_fenced(&stage.west, TOPIC) && !has_topic(&stage.east, TOPIC));
+        stage
+            .expect(WEST, "status", 0, "--delete --topic tickets")
+            .await;
+
+        stage.operate(EAST, "switch --to east --yes").await;
+        assert!(!has_topic(&stage.west, TOPIC));
+    });
+}
+
+#[test]
+fn a_topic_that_is_deleted_right_after_a_switch_is_kept_on_the_old_cluster() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        stage.kill(EAST).await;
+        stage.operate(WEST, "failover --to west --yes").await;
+        delete(&stage.west, TOPIC);
+        stage.start(EAST).await;
+
+        stage
+            .expect(EAST, "status", 0, "topic tickets: deleted on west; expires")
+            .await;
+        outlive_keep_deleted(stage).await;
+        assert!(!has_topic(&stage.east, TOPIC));
+    });
+}
+
+#[test]
+fn a_failover_undoes_the_deletion_of_a_topic_that_consumers_subscribe_to() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        stage.east.change(|state| {
+            state.group("support").has_consumers = true;
+            state.group("support").subscription = vec![TOPIC.into()];
+            state.delete_topic(TOPIC);
+        });
+        stage.settle().await;
+        stage
+            .expect(EAST, "status", 4, "[deleted-topic-in-use]")
+            .await;
+
+        stage.east.state().group("support").has_consumers = false;
+        stage
+            .operate(WEST, "failover --to west --topics tickets --yes")
+            .await;
+        assert!(!is_fenced(&stage.west, TOPIC));
+        assert_eq!(committed(&stage.west), Some(10));
+        stage.operate(WEST, "status").await;
+
+        stage.operate(EAST, "switch --to east --yes").await;
+        outlive_keep_deleted(stage).await;
+        assert_eq!(log_of(&stage.east, TOPIC).committed().len(), 10);
+        assert_eq!(committed(&stage.east), Some(10));
+    });
+}
+
+#[test]
+fn a_wiped_cluster_pages_even_after_it_gets_new_topics() {
+    play(async |stage| {
+        start_mirror(stage, POLICY).await;
+        stage.east.change(|state| state.topics.clear());
+        create(&stage.east, "trial", 1, 1);
+        create(&stage.east, "invoices", 1, 1);
+        outlive_keep_deleted(stage).await;
+        stage.start(INTO_WEST).await;
+
+        stage
+            .expect(INTO_WEST, "status", 1, "[source-topic-deleted]")
+            .await;
+        assert_eq!(log_of(&stage.west, TOPIC).committed().len(), 10);
+        assert_eq!(log_of(&stage.west, "invoices").committed().len(), 40);
+    });
+}
+
+#[test]
+fn a_recreated_topic_is_replaced_and_its_old_records_expire() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        delete(&stage.east, TOPIC);
+        create(&stage.east, TOPIC, 3, 20);
+        stage.settle().await;
+
+        assert_mirrored(stage, TOPIC);
+        assert_eq!(stage.west.state().topics[TOPIC].partitions.len(), 3);
+        assert_eq!((committed(&stage.west), rescued(stage)), (None, vec![10]));
+        assert!(is_fenced(&stage.west, TOPIC));
+        stage
+            .expect(
+                WEST,
+                "status",
+                0,
+                "the old records of a recreated topic; expires",
+            )
+            .await;
+
+        outlive_keep_deleted(stage).await;
+        assert!(rescued(stage).is_empty());
+        assert!(!stage.has_finding(WEST, "no-longer-mirrored").await);
+    });
+}
+
+#[test]
+fn a_deleted_name_that_has_just_returned_counts_at_once() {
+    play(async |stage| {
+        start_pair(stage, "").await;
+        delete(&stage.east, TOPIC);
+        stage.settle().await;
+        create(&stage.east, TOPIC, 1, 20);
+
+        stage
+            .expect(WEST, "status", 1, "would lose an unknown number")
+            .await;
+        stage
+            .expect(WEST, "switch --to west --yes", 1, "deleted and recreated")
+            .await;
+    });
+}
+
+#[test]
+fn the_failover_of_a_deselected_topic_has_an_unknown_loss() {
+    play(async |stage| {
+        start_pair(stage, "").await;
+        change_selection(stage, SELECTION, r#"topics.include = ["orders"]"#).await;
+
+        let failover = "failover --to west --topics orders,tickets --max-loss 0 --yes";
+        stage
+            .expect(WEST, failover, 3, "tickets is no longer mirrored")
+            .await;
+    });
+}
+
+#[test]
+fn records_that_the_active_cluster_never_had_outlive_a_replacement() {
+    play(async |stage| {
+        start_mirror(stage, POLICY).await;
+        delete(&stage.east, TOPIC);
+        stage.settle().await;
+        produce(&stage.west, TOPIC, 2);
+        create(&stage.east, TOPIC, 1, 20);
+        stage.settle().await;
+
+        // The group has not consumed these records, so the replacement needs an approval.
+        stage.operate(INTO_WEST, "recover --all --yes").await;
+        assert_mirrored(stage, TOPIC);
+        assert_eq!(rescued(stage), [10, 2]);
+
+        outlive_keep_deleted(stage).await;
+        assert_eq!(rescued(stage), [2]);
+        assert!(stage.has_finding(INTO_WEST, "rescue-topic").await);
+    });
+}
+
+#[test]
+fn a_deselected_topic_stays_out_of_a_switch_and_resumes_when_it_is_selected_again() {
+    play(async |stage| {
+        let narrow = r#"topics.include = ["orders", "invoices"]"#;
+        start_pair(stage, POLICY).await;
+        change_selection(stage, SELECTION, narrow).await;
+        produce(&stage.east, TOPIC, 5);
+
+        stage.operate(WEST, "switch --to west --fence --yes").await;
+        outlive_keep_deleted(stage).await;
+        assert_eq!(log_of(&stage.west, TOPIC).committed().len(), 10);
+        assert!(is_fenced(&stage.west, TOPIC) && !is_fenced(&stage.east, TOPIC));
+        stage.operate(EAST, "status").await;
+
+        change_selection(stage, narrow, SELECTION).await;
+        assert_mirrored(stage, TOPIC);
+        assert!(!stage.has_finding(WEST, "no-longer-mirrored").await);
+    });
+}
+
+#[test]
+fn a_topic_that_had_failed_before_its_deletion_blocks_nothing() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        produce(&stage.west, TOPIC, 1);
+        produce(&stage.east, TOPIC, 1);
+        stage.settle().await;
+        assert!(stage.has_finding(INTO_WEST, "partition-failed").await);
+
+        delete(&stage.east, TOPIC);
+        stage.settle().await;
+        stage
+            .expect(INTO_WEST, "status", 0, "a client has written")
+            .await;
+        let failed = |series: &String| series.contains(TOPIC) && series.contains("FAILED");
+        assert!(!stage.metric_series(INTO_WEST).iter().any(failed));
+        stage.operate(INTO_WEST, "switch --all --yes").await;
+        stage.operate(INTO_WEST, "finish --yes").await;
+    });
+}
+
+#[test]
+fn start_resumes_a_finished_topic_with_its_fence() {
+    play(async |stage| {
+        start_pair(stage, "").await;
+        stage.operate(WEST, "finish --topics tickets --yes").await;
+        produce(&stage.east, TOPIC, 5);
+        stage
+            .operate(WEST, "start --mirror east-to-west --all --yes")
+            .await;
+        assert_eq!(log_of(&stage.west, TOPIC).committed().len(), 10);
+
+        stage
+            .operate(WEST, "start --mirror east-to-west --topics tickets --yes")
+            .await;
+        assert_mirrored(stage, TOPIC);
+        stage.operate(WEST, "switch --to west --yes").await;
+        assert!(!is_fenced(&stage.west, TOPIC) && is_fenced(&stage.east, TOPIC));
+    });
+}
+
+#[test]
+fn a_new_topic_with_a_finished_name_is_mirrored_only_if_the_destination_lacks_the_name() {
+    play(async |stage| {
+        start_mirror(stage, POLICY).await;
+        stage
+            .operate(INTO_WEST, "switch --topics tickets --yes")
+            .await;
+        stage
+            .operate(INTO_WEST, "finish --topics tickets --yes")
+            .await;
+        delete(&stage.east, TOPIC);
+        create(&stage.east, TOPIC, 1, 3);
+        outlive_keep_deleted(stage).await;
+        assert_eq!(log_of(&stage.west, TOPIC).committed().len(), 10);
+        stage
+            .expect(INTO_WEST, "status", 0, "east has a new topic of this name")
+            .await;
+
+        delete(&stage.west, TOPIC);
+        stage.settle().await;
+        assert_mirrored(stage, TOPIC);
+    });
+}
+
+#[test]
+fn a_finished_mirror_stays_finished() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        stage.operate(INTO_WEST, "finish --yes").await;
+        delete(&stage.east, TOPIC);
+        delete(&stage.west, TOPIC);
+        create(&stage.east, TOPIC, 1, 3);
+        stage.settle().await;
+
+        assert!(!has_topic(&stage.west, TOPIC));
+        stage
+            .expect(
+                INTO_WEST,
+                "start --topics tickets --yes",
+                1,
+                "has ended this mirror",
+            )
+            .await;
+    });
+}
+
+#[test]
+fn only_a_topic_with_records_on_the_standby_keeps_new_topics_from_being_fenced() {
+    play(async |stage| {
+        start_pair(stage, "").await;
+        stage
+            .west
+            .change(|state| state.create_topic("typo", 1, Configs::new()));
+        create(&stage.east, "trips", 1, 1);
+        stage.settle().await;
+        assert!(is_fenced(&stage.west, "trips"));
+        assert!(!stage.has_finding(WEST, "not-fenced").await);
+
+        produce(&stage.west, "typo", 1);
+        stage.settle().await;
+        create(&stage.east, "tours", 1, 1);
+        stage.settle().await;
+        let status = stage.run(WEST, "status").await.stdout;
+        assert!(
+            status.contains("west has no write fence for topic tours"),
+            "{status}"
+        );
+    });
+}
+
+#[test]
+fn the_remedy_names_the_deny_acl_that_stops_mirroring() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        let rule = denial(&TOPIC.into(), &"User:*".into());
+        stage.west.state().acls.insert(rule);
+        produce(&stage.east, TOPIC, 1);
+        stage.settle().await;
+
+        stage
+            .expect(INTO_WEST, "status", 1, "--deny-principal 'User:*'")
+            .await;
+    });
+}
+
+/// The state records that compaction would keep.
+fn live_state_records(cluster: &Kafka) -> usize {
+    let state = cluster.state();
+    let logs = state.topics["__mirror_state"].partitions.iter();
+    let records = logs.flat_map(|partition| partition.log.committed());
+    let last_values: BTreeMap<_, _> = records.map(|record| (record.key, record.value)).collect();
+    last_values.into_values().flatten().count()
+}
+
+#[test]
+fn deleted_topics_leave_no_state_record_metric_series_or_acl_behind() {
+    let is_full_suite = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
+    let (waves, topics_of_wave) = if is_full_suite { (10, 500) } else { (2, 25) };
+
+    play(async |stage| {
+        start_pair(stage, "policy.keep_deleted = '1m'\n").await;
+        let counts = async |stage: &mut Stage, waves: usize, topics_of_wave: usize| {
+            for wave in 0..waves {
+                let topics = Vec::from_iter(
+                    (0..topics_of_wave).map(|index| format!("test-{waves}-{wave}-{index}")),
+                );
+                topics
+                    .iter()
+                    .for_each(|topic| create(&stage.east, topic, 1, 1));
+                stage.settle().await;
+                assert!(topics.iter().all(|topic| is_fenced(&stage.west, topic)));
+                topics.iter().for_each(|topic| delete(&stage.east, topic));
+            }
+            stage.settle().await;
+            stage.settle().await;
+
+            [(&stage.east, EAST), (&stage.west, WEST)].map(|(cluster, host)| {
+                let series = BTreeSet::from_iter(stage.metric_series(host));
+                let state = cluster.state();
+                let objects = (state.topics.len(), state.acls.len());
+                drop(state);
+                (live_state_records(cluster), objects, series)
+            })
+        };
+
+        // The first topic creates some series without a topic label.
+        let at_start = counts(stage, 1, 1).await;
+        assert_eq!(counts(stage, waves, topics_of_wave).await, at_start);
+    });
+}
