@@ -25,6 +25,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The test of an upgrade builds an earlier commit.
+          fetch-depth: 0
       - name: Let root use the clone of the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # The tests install Helm, Docker Compose and cargo-deny with it.

@@ -143,6 +143,11 @@ impl Daemon {
 
     /// The same with environment variables, for example `RUST_LOG`.
     pub fn start_with(config: &str, environment: &[(&str, &str)]) -> Self {
+        Self::start_program(&program(), config, environment)
+    }
+
+    /// Starts another build. [`Self::start_again`] then upgrades it to the program under test.
+    pub fn start_program(program: &str, config: &str, environment: &[(&str, &str)]) -> Self {
         let directory = tempfile::Builder::new()
             .prefix("truemirror-test-")
             .tempdir_in(env!("CARGO_TARGET_TMPDIR"))
@@ -160,7 +165,7 @@ impl Daemon {
             log: Arc::default(),
             followers: Vec::new(),
         };
-        daemon.launch();
+        daemon.launch(program);
         daemon
     }
 
@@ -168,7 +173,7 @@ impl Daemon {
     /// the log goes on.
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "the daemon runs already");
-        self.launch();
+        self.launch(&program());
     }
 
     /// The configuration file, to be changed before [`Self::start_again`].
@@ -383,13 +388,13 @@ impl Daemon {
         }
     }
 
-    fn launch(&mut self) {
+    fn launch(&mut self, program: &str) {
         self.log
             .lock()
             .unwrap()
             .push(format!("{START_MARK} {:?}", self.arguments));
         let mut child = process::spawn(
-            &program(),
+            program,
             &self.arguments,
             Stdio::piped(),
             Stdio::piped(),

@@ -5,3 +5,4 @@ pub(crate) mod fixtures;
 pub(crate) mod recovery;
 mod remedies;
 mod state_topic;
+mod upgrade;

@@ -1,0 +1,102 @@
+//! This version takes over the state topic that the program of release 0.5.0 has written.
+
+mod long {
+    use tokio::process::Command;
+
+    use crate::eventually;
+    use crate::support::daemon::{Daemon, config};
+    use crate::support::kafka::{shared_pair, unique};
+    use crate::support::operate::{done, operate, text};
+    use crate::support::producer::records;
+    use crate::support::settings::Settings;
+    use crate::support::steps::{arrives, end, end_of, produce, reconfigure, reload, wait_in};
+
+    const RELEASE: &str = "e423d559";
+
+    async fn released_program() -> String {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+        let output = Command::new(script).arg(RELEASE).output().await.unwrap();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        text(&output.stdout).trim().to_owned()
+    }
+
+    async fn wait_for_ready_status(daemon: &mut Daemon, lines: &[String]) {
+        eventually!(
+            "the status is ready and lists the copies",
+            [output = operate(daemon, &["status"]).await],
+            output.status.success() && lines.iter().all(|line| text(&output.stdout).contains(line))
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn deleted_excluded_and_finished_topics_are_no_longer_mirrored_after_an_upgrade() {
+        let program = released_program().await;
+        let (source, destination) = shared_pair().await;
+        let names = ["lasting", "deleted", "excluded", "finished"].map(unique);
+        let topics @ [lasting, deleted, excluded, finished] = names.each_ref().map(String::as_str);
+        for topic in topics {
+            source.create_topic(topic, 1, 1, &[]).await;
+            produce(source, topic, 0, &records(1, 10)).await;
+        }
+
+        let file = config(
+            &source.direct_bootstrap(),
+            &destination.direct_bootstrap(),
+            &topics,
+            "",
+        );
+        let mut daemon = Daemon::start_program(
+            &program,
+            &file.set("mirror.topics.on_unselected", "keep"),
+            &[],
+        );
+        arrives(source, destination, &topics).await;
+
+        done(
+            &mut daemon,
+            &["finish", "--mirror", "test", "--topics", finished, "--yes"],
+        )
+        .await;
+        source.delete_topic(deleted).await;
+        wait_in(&mut daemon, deleted, 0, "FAILED").await;
+        reload(&daemon, |file| {
+            file.set_list("mirror.topics.exclude", &[excluded])
+        })
+        .await;
+        end(&mut daemon).await;
+
+        daemon.start_again();
+        let mut lines = vec![
+            format!("topic {excluded}: not selected"),
+            format!("topic {finished}: finished"),
+            format!("topic {deleted}: deleted on"),
+        ];
+        wait_for_ready_status(&mut daemon, &lines).await;
+        daemon
+            .wait_metric("truemirror_partitions", &[("state", "FAILED")], 0.0)
+            .await;
+        assert_eq!(end_of(destination, deleted).await, 10);
+
+        // Only the copy of the deleted topic expires.
+        reconfigure(&daemon, |file| file.set("mirror.policy.keep_deleted", "1s"));
+        daemon
+            .wait_logged(&["deleted the copy of a deleted topic", deleted])
+            .await;
+        lines.pop();
+        wait_for_ready_status(&mut daemon, &lines).await;
+
+        for topic in [lasting, excluded, finished] {
+            produce(source, topic, 0, &records(2, 5)).await;
+        }
+        reload(&daemon, |file| {
+            file.set_list("mirror.topics.exclude", &["__.*"])
+        })
+        .await;
+        done(
+            &mut daemon,
+            &["start", "--mirror", "test", "--topics", finished, "--yes"],
+        )
+        .await;
+        arrives(source, destination, &[lasting, excluded, finished]).await;
+    }
+}
