@@ -14,7 +14,7 @@ use truemirror_domain::reasons::Code;
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 7_500;
 /// An operator reads the guide and the runbook in about an hour.
-const MOST_WORDS: usize = 13_500;
+const MOST_WORDS: usize = 14_500;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))

@@ -28,7 +28,7 @@ async fn the_pages_of_a_pair_work_and_show_the_real_output() {
     Box::pin(remove_a_fence(pair)).await;
 }
 
-async fn set_up(pair: &mut SecuredPair) {
+pub(super) async fn set_up(pair: &mut SecuredPair) {
     let mut page = Page::read("docs/guide/pair.md");
     pair.east.write_orders(100).await;
     commit(&pair.east.kafka, "billing", &[(ORDERS, 0, 40)], "").await;

@@ -1,0 +1,71 @@
+//! The guide to daily operations, on the pair that its own guide has set up.
+
+mod long {
+    use crate::manual::page::Page;
+    use crate::manual::pair::set_up;
+    use crate::manual::secured_pair::{CANARY, SecuredPair};
+    use crate::manual::terminal::{NOT_READY, READY};
+    use crate::support::groups::{commit, offset, wait_offset};
+    use crate::support::producer::records;
+    use crate::support::steps::{arrives, end_of, produce};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_topic_is_deleted_restored_and_recreated_as_the_page_shows() {
+        let pair = &mut SecuredPair::start().await;
+        Box::pin(set_up(pair)).await;
+        let SecuredPair {
+            east,
+            west,
+            terminal,
+        } = pair;
+
+        let mut page = Page::read("docs/guide/daily-operations.md");
+        produce(&east.kafka, CANARY, 0, &records(1, 3)).await;
+        commit(&east.kafka, "monitor", &[(CANARY, 0, 1)], "").await;
+        wait_offset(&west.kafka, "monitor", CANARY, 1).await;
+
+        terminal.run(&page.step("--delete")).await;
+        terminal
+            .repeat(&page.step("status"), READY, "expires at")
+            .await;
+        terminal.run(&page.step("failover")).await;
+        terminal
+            .wait_for("truemirror switch --to east --topics canary --dry-run")
+            .await;
+        terminal.run(&page.step("switch")).await;
+        terminal
+            .wait_for("truemirror status | grep 'are in sync'")
+            .await;
+        arrives(&east.kafka, &west.kafka, &[CANARY]).await;
+        assert_eq!(offset(&east.kafka, "monitor", CANARY, 0).await, Some(1));
+
+        // The group has not consumed all records, so this looks like an accident.
+        east.kafka.delete_topic(CANARY).await;
+        east.kafka.create_topic(CANARY, 2, 1, &[]).await;
+        produce(&east.kafka, CANARY, 0, &records(2, 2)).await;
+        terminal
+            .repeat(
+                &page.step("status"),
+                NOT_READY,
+                "not replaced automatically",
+            )
+            .await;
+        terminal.confirm(&page.step("recover")).await;
+        terminal
+            .wait_for("truemirror status | grep 'old records of a recreated topic; expires'")
+            .await;
+        arrives(&east.kafka, &west.kafka, &[CANARY]).await;
+        assert_eq!(offset(&west.kafka, "monitor", CANARY, 0).await, None);
+
+        terminal.enter("truemirror replay --all --yes").await;
+        assert_eq!(end_of(&east.kafka, CANARY).await, 2);
+        terminal
+            .enter("truemirror replay --topics canary --yes")
+            .await;
+        assert!(end_of(&east.kafka, CANARY).await > 2);
+        arrives(&east.kafka, &west.kafka, &[CANARY]).await;
+
+        terminal.run(&page.step("drill")).await;
+        page.finish();
+    }
+}
