@@ -20,8 +20,8 @@ class JavaProgram:
         self.main_class = main_class
         self.class_path = f"{libraries}:{classes}"
 
-    def start(self, log: Path, log_level: str) -> Resident:
-        return Resident(["java", "-Xmx1g", *OPTIONS, f"-Droot.level={log_level}", "-cp", self.class_path, self.main_class], log)
+    def start(self, log: Path, log_level: str, *arguments: object) -> Resident:
+        return Resident(["java", "-Xmx1g", *OPTIONS, f"-Droot.level={log_level}", "-cp", self.class_path, self.main_class, *arguments], log)
 
 
 def fetch_kafka() -> Path:
@@ -31,3 +31,10 @@ def fetch_kafka() -> Path:
 def compile_clients(kafka: Path, directory: Path) -> JavaProgram:
     sources = sorted(Path(__file__).resolve().with_name("clients").glob("*.java"))
     return JavaProgram("Commands", sources, (kafka / "classpath").read_text(), directory)
+
+
+def compile_streams_application(directory: Path) -> JavaProgram:
+    project = REPOSITORY / "tests/kafka/streams"
+    jars = REPOSITORY / "tests/kafka/target/streams"
+    checked(["mvn", "-q", "-B", "dependency:copy-dependencies", "-f", project / "pom.xml", f"-DoutputDirectory={jars}"])
+    return JavaProgram("Count", [project / "Count.java"], ":".join(map(str, sorted(jars.glob("*.jar")))), directory)

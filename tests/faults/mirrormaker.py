@@ -6,11 +6,11 @@ from subprocess import Popen
 
 from copier import Copier
 from jvm import JavaProgram
-from processes import free_ports, wait_until
+from processes import free_ports
 from resident import Resident
 from sites import Site, credentials
 from verdicts import Claim, Promises, SourceData, promises_of_mirrormaker
-from workload import PARTITIONS, TIMEOUT, Workload
+from workload import PARTITIONS, Workload, wait_for_tool
 
 # Several rounds of checkpoints and of the sync of group offsets fit into this time.
 QUIET_SECONDS = 6
@@ -32,7 +32,7 @@ class MirrorMaker(Copier):
 east.bootstrap.servers = {self.source.remote_servers}
 west.bootstrap.servers = {site.local_servers}
 listeners = http://127.0.0.1:{free_ports(1)[0]}
-topics = {",".join(self.workload.topics)}
+topics = {self.workload.topic_pattern}
 groups = {self.workload.group_pattern}
 {credentials("mirrormaker")}""")
 
@@ -75,7 +75,7 @@ groups = {self.workload.group_pattern}
             state = tuple(frozenset(offsets.items()) for offsets in [*ends, self.workload.group_offsets(standby.as_admin)])
             now = time.monotonic()
             return now - first_seen.setdefault(state, now) >= QUIET_SECONDS
-        wait_until("the last writes of MirrorMaker 2", TIMEOUT, is_quiet, 0.5)
+        wait_for_tool("its last writes", is_quiet, 0.5)
 
     def metric(self, pattern: str, attribute: str) -> list[str]:
         running = [worker for worker in self.workers if worker.process.poll() is None]

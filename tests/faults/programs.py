@@ -3,7 +3,13 @@
 import os
 from pathlib import Path
 
-from jvm import JavaProgram, compile_clients, fetch_kafka
+from jvm import (
+    OPTIONS,
+    JavaProgram,
+    compile_clients,
+    compile_streams_application,
+    fetch_kafka,
+)
 from processes import HERE, REPOSITORY, checked, fetch_mirrormaker
 from report import progress
 
@@ -16,6 +22,7 @@ class Programs:
         self.kafka = fetch_kafka()
         mirrormaker_jars = fetch_mirrormaker()
         self.clients = compile_clients(self.kafka, directory)
+        self.streams = compile_streams_application(directory)
         self.mirrormaker = JavaProgram("Peer", [HERE / "Peer.java"], ":".join(map(str, sorted(mirrormaker_jars.glob("*.jar")))), directory)
 
         origin = "a given binary" if truemirror else "commit " + checked(["git", "describe", "--always", "--dirty"]).strip()
@@ -25,6 +32,10 @@ class Programs:
             f"brokers and clients from Kafka {kafka_version(self.kafka / 'libs')}",
             " ".join(checked(["java", "--version"]).split()[:2]),
         ]
+
+    def reset_streams(self, *arguments: str) -> None:
+        """Runs kafka-streams-application-reset.sh."""
+        checked(["java", *OPTIONS, "-cp", (self.kafka / "classpath").read_text(), "org.apache.kafka.tools.StreamsResetter", *arguments])
 
 
 def build_truemirror() -> Path:

@@ -32,6 +32,7 @@ class Chapter:
     description: str
     claims: list[list[str]] = field(default_factory=list)
     verdicts: list[list[str]] = field(default_factory=list)
+    manual_commands: int = 0
     tools_with_broken_promises: set[str] = field(default_factory=set)
 
     def add_claim(self, moment: str, tool: str, checked: CheckedClaim) -> None:
@@ -43,14 +44,17 @@ class Chapter:
         progress(f"{moment}: {tool}: {text}. Missing on the standby: {missing}")
 
     def add_action(self, tool: str, claim: Claim) -> None:
-        self.claims.append(["the operator steps in", tool, claim.text, ""])
-        progress(f"{tool}: {claim.text}")
+        self.manual_commands += 1
+        self.add_summary("the operator steps in", tool, claim.text)
 
-    def add_verdict(self, title: str, tool: str, verdict: Verdict | None) -> None:
-        if verdict is None:
-            self.verdicts.append([title, tool, "", *("" for _ in Counts._fields), "", "no procedure"])
-            return
+    def add_summary(self, moment: str, tool: str, text: str) -> None:
+        self.claims.append([moment, tool, text, ""])
+        progress(f"{moment}: {tool}: {text}")
 
+    def add_result_without_counts(self, title: str, tool: str, result: str) -> None:
+        self.verdicts.append([title, tool, "", *("" for _ in Counts._fields), "", result])
+
+    def add_verdict(self, title: str, tool: str, verdict: Verdict) -> None:
         counts = verdict.acknowledged, *verdict.counts, verdict.skipped_with_latest
         self.verdicts.append([title, tool, *(f"{count:,}" for count in counts), str(verdict)])
         if verdict.broken_promises():

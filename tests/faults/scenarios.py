@@ -2,13 +2,15 @@
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
+from pager import Pager
 from processes import wait_until
-from protocol import Client
 from report import progress
 from stage import Stage
 from verdicts import SourceData
+from week import Team
 from workload import ORDERS_PER_SECOND, PARTITIONS, TIMEOUT
 
 EARLIEST = -2
@@ -118,8 +120,8 @@ def unclean_election(stage: Stage) -> None:
     stage.look("after the election")
 
     orders = stage.truemirror.workload.topics.orders
-    stage.truemirror.wait_for_finding(stage.west, "partition-failed")
-    stage.recover(orders)
+    stage.with_tool(stage.truemirror, partial(stage.truemirror.wait_for_finding, stage.west, "partition-failed"))
+    stage.recover_blocked_topics()
     stage.replay([orders])
     stage.switch()
     stage.judge("Unclean election", SourceData.REWRITTEN)
@@ -151,8 +153,8 @@ def retention(stage: Stage) -> None:
 
 def recreated_topic(stage: Stage) -> None:
     """While the link is cut, `orders` is deleted on east, is created again, and grows beyond its old end offsets. This is the worst case,
-    because a consumer gets no out-of-range error. Only records of the new topic can count as lost. truemirror stops copying the topic until
-    an operator deletes the old copy."""
+    because a consumer gets no out-of-range error. Only records of the new topic can count as lost. truemirror replaces the old copy. It
+    waits for `recover` if a group had not consumed all of the old orders, because that looks like an accident."""
     topics = cut_link_before_deleting_orders(stage)
     old_orders = max(workload.progress()[workload.topics.orders] for workload in stage.workloads)
 
@@ -164,15 +166,51 @@ def recreated_topic(stage: Stage) -> None:
     stage.work(seconds=1.2 * old_orders / ORDERS_PER_SECOND)
 
     stage.restore_link()
-    stage.mirrormaker.workload.wait_for_copy(stage.west.as_admin)
+    stage.with_tool(stage.mirrormaker, partial(stage.mirrormaker.workload.wait_for_copy, stage.west.as_admin))
     stage.look("the link is back")
 
-    orders = stage.truemirror.workload.topics.orders
-    stage.truemirror.wait_for_finding(stage.west, "source-topic-deleted")
-    Client(stage.west.cluster.ports[0]).delete_topic(orders)
-    stage.truemirror.wait_until_ready(stage.west)
+    stage.recover_blocked_topics()
     stage.switch()
     stage.judge("Recreated topic", SourceData.REWRITTEN)
+
+
+def ordinary_week(stage: Stage) -> None:
+    """Nothing fails. CI jobs create and delete topics, one of them twice under the same name. A topic is retired, and another is recreated
+    with fewer partitions. A Kafka Streams application is reset with Kafka's tool, and builds its state again. Prometheus evaluates the
+    shipped alert rules until the slowest critical one could have fired. A topic is stale if its number of records differs on the standby."""
+    pager = Pager([hosts[0].http_port for hosts in stage.truemirror.hosts.values()], stage.directory)
+    teams = {copier: Team(copier.workload, stage.east, stage.west, stage.programs, stage.directory) for copier in stage.copiers}
+
+    for event in Team.WEEK:
+        progress(str(event.__doc__))
+        for team in teams.values():
+            event(team)
+        for copier, team in teams.items():
+            stage.with_tool(copier, team.wait_for_new_topics)
+        stage.work()
+
+    progress("waiting for alerts")
+    stage.work(seconds=pager.SLOWEST_ALERT_SECONDS)
+    stage.recover_blocked_topics()
+    alerts = pager.critical_alerts()
+
+    for copier in stage.copiers:
+        stale = teams[copier].stale_topics()
+        if copier is stage.truemirror:
+            text = f"{counted('critical alerts', alerts)}; manual commands: {stage.chapter.manual_commands}"
+            if alerts or stale or stage.chapter.manual_commands:
+                stage.chapter.tools_with_broken_promises.add(copier.name)
+        else:
+            text = "no shipped alert rules; manual commands: 0"
+        stage.chapter.add_summary("the end of the week", copier.name, f"{text}; {counted('stale topics', stale)}")
+
+    stage.look("the end of the week")
+    stage.switch()
+    stage.judge("Ordinary week", SourceData.INTACT)
+
+
+def counted(noun: str, names: list[str]) -> str:
+    return f"{noun}: {len(names)}" + (f" ({', '.join(f'`{name}`' for name in names)})" if names else "")
 
 
 def planned_switch(stage: Stage) -> None:
@@ -257,6 +295,7 @@ SCENARIOS = {
     "unclean-election": Scenario(unclean_election, brokers=3),
     "retention": Scenario(retention),
     "recreated-topic": Scenario(recreated_topic),
+    "ordinary-week": Scenario(ordinary_week),
     "planned-switch": Scenario(planned_switch),
     "disaster": Scenario(disaster),
     "two-disasters": Scenario(two_disasters),

@@ -5,19 +5,19 @@ The tools run at the same time on the same clusters, each with its own topics an
 
 import random
 from collections import Counter
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 from copier import Copier
 from mirrormaker import MirrorMaker
-from processes import wait_until
 from programs import Programs
 from report import Chapter, progress
 from sites import Site
 from trial import Trial
 from truemirror import Truemirror
-from verdicts import SourceData
-from workload import ORDERS_PER_SECOND, PARTITIONS, TIMEOUT, Workload
+from verdicts import Claim, SourceData
+from workload import ORDERS_PER_SECOND, PARTITIONS, TIMEOUT, NotCaughtUp, Workload
 
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "5000", "min.cleanable.dirty.ratio": "0.01"}
 
@@ -26,6 +26,8 @@ class Stage:
     def __init__(self, programs: Programs, brokers: int, seed: str, chapter: Chapter, directory: Path) -> None:
         self.random = random.Random(seed)
         self.chapter = chapter
+        self.programs = programs
+        self.directory = directory
 
         clients = programs.clients.start(directory / "clients.log", log_level="WARN")
         self.east = self.active = Site("east", brokers, programs.kafka, clients, directory)
@@ -34,6 +36,8 @@ class Stage:
         self.truemirror = Truemirror(programs.truemirror, Workload("tm", clients, directory), self.east, self.west, directory)
         self.mirrormaker = MirrorMaker(programs.mirrormaker, Workload("mm", clients, directory), self.east, directory)
         self.trials: dict[Copier, Trial] = {copier: Trial(copier.workload) for copier in (self.truemirror, self.mirrormaker)}
+        # The tools that have left the scenario, each with its result.
+        self.dropouts: dict[Copier, str] = {}
 
     @property
     def copiers(self) -> list[Copier]:
@@ -42,6 +46,23 @@ class Stage:
     @property
     def workloads(self) -> list[Workload]:
         return [copier.workload for copier in self.trials]
+
+    def with_tool(self, copier: Copier, step: Callable[[], object]) -> None:
+        """Takes a step that waits for a tool. If the tool does not catch up in time, the scenario goes on without it."""
+        if copier not in self.trials:
+            return
+
+        try:
+            step()
+        except NotCaughtUp as awaited:
+            self.drop(copier, f"did not catch up: {TIMEOUT} s were not enough for {awaited}")
+            self.chapter.tools_with_broken_promises.add(copier.name)
+            copier.workload.crash()
+            progress(f"{copier.name} {self.dropouts[copier]}")
+
+    def drop(self, copier: Copier, result: str) -> None:
+        if self.trials.pop(copier, None):
+            self.dropouts[copier] = result
 
     def set_up(self) -> None:
         """Returns when the applications work on east, and both tools copy their records and offsets to west."""
@@ -62,9 +83,9 @@ class Stage:
         for copier in self.copiers:
             copier.start(self.west)
         self.wait_for_copies()
-        for workload in self.workloads:
-            wait_until(f"the offsets of {workload.group} on west", TIMEOUT, partial(workload.group_offsets, self.west.as_admin), 1)
-        self.truemirror.wait_until_ready(self.west)
+        for copier in self.copiers:
+            self.with_tool(copier, partial(copier.workload.wait_for_offsets, self.west.as_admin))
+        self.wait_for_truemirror()
         self.work()
 
     def create_topic(self, topic: str, configs: dict[str, str]) -> None:
@@ -95,8 +116,11 @@ class Stage:
             workload.wait_for(goal)
 
     def wait_for_copies(self) -> None:
-        for workload in self.workloads:
-            workload.wait_for_copy(self.standby.as_admin)
+        for copier in self.copiers:
+            self.with_tool(copier, partial(copier.workload.wait_for_copy, self.standby.as_admin))
+
+    def wait_for_truemirror(self) -> None:
+        self.with_tool(self.truemirror, partial(self.truemirror.wait_until_ready, self.standby))
 
     # Faults
 
@@ -136,17 +160,19 @@ class Stage:
         self.work(seconds=1)
         self.stop_applications()
 
-        for copier, trial in self.trials.items():
-            claim = trial.check_move(self.standby.as_admin, partial(copier.switch, self.standby))
-            self.chapter.add_claim(f"switch to {self.standby.name}", copier.name, claim)
+        for copier in self.copiers:
+            self.with_tool(copier, partial(self.move, copier, "switch", copier.switch))
         self.move_applications()
 
     def fail_over(self) -> None:
         self.look(f"{self.active.name} is down")
-        for copier, trial in self.trials.items():
-            claim = trial.check_move(self.standby.as_admin, partial(copier.fail_over, self.standby))
-            self.chapter.add_claim(f"failover to {self.standby.name}", copier.name, claim)
+        for copier in self.copiers:
+            self.with_tool(copier, partial(self.move, copier, "failover", copier.fail_over))
         self.move_applications()
+
+    def move(self, copier: Copier, name: str, command: Callable[[Site], Claim]) -> None:
+        claim = self.trials[copier].check_move(self.standby.as_admin, partial(command, self.standby))
+        self.chapter.add_claim(f"{name} to {self.standby.name}", copier.name, claim)
 
     def move_applications(self) -> None:
         self.active, self.standby = self.standby, self.active
@@ -162,16 +188,25 @@ class Stage:
         self.truemirror.start(self.standby)
 
         self.start_applications()
-        self.truemirror.wait_until_ready(self.standby)
-        findings = self.truemirror.read_status(self.standby).findings
-        assert "sync-failed" not in findings, f"{self.standby.name} is ready, but has the findings {findings}"
+        self.wait_for_truemirror()
+        if self.truemirror in self.trials:
+            findings = self.truemirror.read_status(self.standby).findings
+            assert "sync-failed" not in findings, f"{self.standby.name} is ready, but has the findings {findings}"
         self.look(f"{self.standby.name} is repaired")
 
-    def recover(self, topic: str) -> None:
-        self.chapter.add_action(self.truemirror.name, self.truemirror.recover(self.standby, topic))
-        self.truemirror.wait_until_ready(self.standby)
+    def recover_blocked_topics(self) -> None:
+        """Runs `recover` for each topic for which `status` has a blocker."""
+        def recover() -> None:
+            for topic in self.truemirror.blocked_topics(self.standby):
+                self.chapter.add_action(self.truemirror.name, self.truemirror.recover(self.standby, topic))
+
+        self.with_tool(self.truemirror, recover)
+        self.wait_for_truemirror()
 
     def replay(self, topics: list[str]) -> None:
+        if self.truemirror not in self.trials:
+            return
+
         self.stop_applications()
         self.chapter.add_action(self.truemirror.name, self.truemirror.replay(self.active, topics))
         self.start_applications()
@@ -182,9 +217,11 @@ class Stage:
         """Stops the applications, and counts on the cluster to which they have moved."""
         self.stop_applications()
         for copier in self.truemirror, self.mirrormaker:
-            trial = self.trials.get(copier)
-            self.chapter.add_verdict(title, copier.name, trial.verdict(self.active.as_admin, copier.promises(source)) if trial else None)
+            if trial := self.trials.get(copier):
+                self.chapter.add_verdict(title, copier.name, trial.verdict(self.active.as_admin, copier.promises(source)))
+            else:
+                self.chapter.add_result_without_counts(title, copier.name, self.dropouts[copier])
 
     def go_on_without_mirrormaker(self) -> None:
         """For steps for which MirrorMaker 2 has no procedure."""
-        del self.trials[self.mirrormaker]
+        self.drop(self.mirrormaker, "no procedure")

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from copier import Copier
-from processes import free_ports, start, wait_until
+from processes import free_ports, start
 from sites import Site, credentials
 from verdicts import Claim, Promises, SourceData, StatedLoss, promises_of_truemirror
-from workload import TIMEOUT, Workload
+from workload import TIMEOUT, Workload, wait_for_tool
 
 
 @dataclass(frozen=True)
@@ -28,6 +28,7 @@ class Status:
     exit_code: int
     is_ready: bool
     findings: list[str]
+    blocked_topics: list[str]
     loss: StatedLoss
 
 
@@ -50,7 +51,7 @@ class Truemirror(Copier):
         self.hosts = {east: [self.configure(east, 1)], west: [self.configure(west, 1), self.configure(west, 2)]}
 
     def configure(self, site: Site, number: int) -> Host:
-        """Apart from names and addresses, all settings are the defaults of a pair."""
+        """Apart from names, addresses and the keep_deleted that `init` writes, all settings are the defaults of a pair."""
         def servers(cluster: Site) -> str:
             return cluster.local_servers if cluster is site else cluster.remote_servers
 
@@ -67,8 +68,9 @@ name = "east-to-west"
 source.name = "east"
 source.bootstrap_servers = "{servers(self.east)}"
 source.security.properties_file = "{self.directory}/truemirror.properties"
-topics.include = "{",".join(self.workload.topics)}"
+topics.include = "{self.workload.topic_pattern}"
 groups.include = "{self.workload.group_pattern}"
+policy.keep_deleted = "7d"
 
 [site.{site.name}]
 group.member_id = "host-{number}"
@@ -119,21 +121,33 @@ http.bind = "127.0.0.1:{http_port}"
         return promises_of_truemirror(source, self.has_failed_over, self.replayed, self.resent)
 
     def wait_until_ready(self, standby: Site) -> None:
-        wait_until(f"truemirror at {standby.name}", TIMEOUT, lambda: self.read_status(standby).is_ready, 1)
+        wait_for_tool(f"a ready standby on {standby.name}", lambda: self.read_status(standby).is_ready, 1)
 
     def wait_for_finding(self, standby: Site, code: str) -> None:
-        wait_until(f"the finding {code} at {standby.name}", TIMEOUT, lambda: code in self.read_status(standby).findings, 1)
+        wait_for_tool(f"the finding {code}", lambda: code in self.read_status(standby).findings, 1)
+
+    def blocked_topics(self, standby: Site) -> list[str]:
+        """Waits until the standby is ready, or needs an operator for these topics."""
+        def is_settled() -> bool:
+            statuses.append(self.read_status(standby))
+            return statuses[-1].is_ready or bool(statuses[-1].blocked_topics)
+
+        statuses: list[Status] = []
+        wait_for_tool(f"a ready standby on {standby.name}", is_settled, 1)
+        return statuses[-1].blocked_topics
 
     def read_status(self, standby: Site) -> Status:
         result = self.command(standby, "status", "--json", exit_codes=(0, 1, 4))
         status = json.loads(result.stdout)
-        findings = sorted({finding["code"] for mirror in status["mirrors"] for finding in mirror["findings"]})
+        details = [finding for mirror in status["mirrors"] for finding in mirror["findings"]]
+        findings = sorted({finding["code"] for finding in details})
+        blocked_topics = sorted({topic for finding in details if finding["severity"] == "obstacle" for topic in finding["topics"]})
         loss = next(stated_loss(mirror["loss"]) for mirror in status["mirrors"] if mirror["destination"]["name"] == standby.name)
 
         # The loss of a failover leaves out the records that the source does not have either. A metric counts those.
         if "records-missing" in findings and loss.records is not None:
             loss = StatedLoss(loss.records + self.gap_offsets(standby), seconds=None)
-        return Status(result.returncode, status["ready"], findings, loss)
+        return Status(result.returncode, status["ready"], findings, blocked_topics, loss)
 
     def gap_offsets(self, standby: Site) -> int:
         connection = http.client.HTTPConnection("127.0.0.1", self.hosts[standby][0].http_port, timeout=TIMEOUT)

@@ -1,7 +1,8 @@
 """Starts and stops the applications of clients/Applications.java, and reads their topics. A cluster is given as a client properties file."""
 
+import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from judge import Consumed, Judge, Topics
@@ -15,13 +16,26 @@ ORDERS_PER_SECOND = 50
 TIMEOUT = 180
 
 
+class NotCaughtUp(Exception):
+    """A tool has not done its work in time. That is its result, and the scenario goes on with the other tool."""
+
+
+def wait_for_tool(what: str, is_done: Callable[[], object], pause: float) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise NotCaughtUp(what)
+        time.sleep(pause)
+
+
 class Workload:
     def __init__(self, name: str, clients: Resident, directory: Path) -> None:
         self.clients = clients
         self.prefix = f"{name}-"
         self.topics = Topics(*(self.prefix + topic for topic in Topics._fields))
         self.group = self.prefix + "billing"
-        self.group_pattern = self.prefix + "(billing|audit)"
+        self.topic_pattern = self.prefix + ".*"
+        self.group_pattern = self.prefix + "(billing|audit|stats)"
         self.ledger = Ledger(directory / f"{name}.ledger")
 
     def start(self, cluster: Path, seed: int) -> None:
@@ -59,7 +73,10 @@ class Workload:
         def has_caught_up() -> bool:
             found = newest_timestamps(record for _, record in self.judge(cluster).consumed)
             return all(found.get(partition, 0) >= timestamp for partition, timestamp in wanted.items())
-        wait_until(f"the copy of the topics {self.prefix}*", TIMEOUT, has_caught_up, 1.5)
+        wait_for_tool("the records", has_caught_up, 1.5)
+
+    def wait_for_offsets(self, cluster: Path) -> None:
+        wait_for_tool("the group offsets", lambda: self.group_offsets(cluster), 1)
 
     def group_offsets(self, cluster: Path) -> dict[int, int]:
         lines = self.clients.call("admin", cluster, "group-offsets", self.topics.orders, self.group).splitlines()

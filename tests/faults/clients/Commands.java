@@ -14,6 +14,7 @@ import java.util.Map;
  * start CLUSTER PREFIX LEDGER SEED      starts the applications whose topics begin with PREFIX
  * stop-group | stop | crash PREFIX      ends some or all of them
  * read CLUSTER TOPIC...                 prints all records
+ * count CLUSTER TOPIC                   prints the number of records
  * write CLUSTER FIELD...                appends a record without a note in the ledger
  * admin CLUSTER COMMAND TOPIC WORD...   sends a request of {@link Administrator}
  * kafka-acls.sh WORD...                 runs that tool
@@ -45,6 +46,7 @@ public class Commands {
             case "stop" -> running.get(words.get(1)).stop();
             case "crash" -> running.get(words.get(1)).crash();
             case "read" -> Reader.print(new Connection(words.get(1)), from(2, words), out);
+            case "count" -> out.println(Reader.count(new Connection(words.get(1)), words.get(2)));
             case "write" -> write(new Connection(words.get(1)), from(2, words));
             case "admin" -> administer(new Connection(words.get(1)), words.get(2), words.get(3), from(4, words));
             case "kafka-acls.sh" -> runAclTool(from(1, words));
