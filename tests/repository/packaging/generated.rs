@@ -74,7 +74,7 @@ const fn work_in_words(when: When) -> &'static str {
         When::Repair => "`\"recreate\"`, `\"truncate\"`, failback",
         When::Rescue => "[rescue topics](divergence.md#rescue-topic)",
         When::Recreation => "`\"recreate\"`",
-        When::KeepDeleted => "[`keep_deleted`](daily-operations.md#a-topic-is-deleted)",
+        When::KeepDeleted => "[`keep_deleted`](../guide/daily-operations.md#a-topic-is-deleted)",
         When::Takeover => "a [takeover](#takeover)",
         When::Switch => "`switch`",
         When::Replay => "`replay`",
