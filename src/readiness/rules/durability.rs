@@ -33,6 +33,9 @@ const DURABILITY: Check = Check {
 /// By topic: a number at both clusters.
 type Numbers = BTreeMap<Arc<str>, BySide<i64>>;
 
+/// The rack of each broker.
+type Racks<'r> = BTreeMap<BrokerId, Option<&'r str>>;
+
 pub(crate) fn durability_configs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<TopicConfig> {
     let factors = replication_factors(facts, moving);
     replicated(&factors)
@@ -156,13 +159,9 @@ fn less_durable(facts: &MirrorFacts<'_>, setting: &str, lower: &Numbers) -> Opti
 
 /// The plan that adds replicas to the first partitions that can get any.
 fn reassignment(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<String> {
-    let brokers: Vec<BrokerId> = facts
-        .destination
-        .listing
-        .value()?
-        .brokers
-        .keys()
-        .copied()
+    let nodes = facts.destination.listing.value()?.brokers.iter();
+    let brokers: Racks<'_> = nodes
+        .map(|(id, node)| (*id, node.rack.as_deref()))
         .collect();
 
     let mut partitions = Vec::new();
@@ -193,18 +192,22 @@ fn replicated(factors: &Numbers) -> impl Iterator<Item = &Arc<str>> {
 }
 
 /// Adds the brokers that follow the preferred leader, which spreads the new replicas as evenly as
-/// the leaders are spread.
-fn with_more_replicas(replicas: &[BrokerId], brokers: &[BrokerId], wanted: usize) -> Vec<BrokerId> {
+/// the leaders are spread. A broker in a rack with fewer replicas comes first.
+fn with_more_replicas(replicas: &[BrokerId], brokers: &Racks<'_>, wanted: usize) -> Vec<BrokerId> {
     let leader = replicas.first().copied();
-    let (before, after): (Vec<BrokerId>, Vec<BrokerId>) =
-        brokers.iter().partition(|broker| Some(**broker) <= leader);
+    let mut replicas = replicas.to_vec();
 
-    let free = after
-        .into_iter()
-        .chain(before)
-        .filter(|broker| !replicas.contains(broker));
-    let added = free.take(wanted.saturating_sub(replicas.len()));
-    replicas.iter().copied().chain(added).collect()
+    while replicas.len() < wanted {
+        let replicas_in = |rack| {
+            let neighbours = replicas.iter().filter(|id| brokers.get(id) == Some(rack));
+            neighbours.count()
+        };
+        let free = brokers.iter().filter(|(id, _)| !replicas.contains(id));
+        let best = free.min_by_key(|(id, rack)| (replicas_in(*rack), Some(**id) <= leader));
+        let Some((id, _)) = best else { break };
+        replicas.push(*id);
+    }
+    replicas
 }
 
 #[cfg(test)]
@@ -214,7 +217,7 @@ mod tests {
     #[test]
     fn new_replicas_keep_the_old_ones_and_follow_the_leader() {
         let ids = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
-        let brokers = ids(&[1, 2, 3]);
+        let brokers = Racks::from([1, 2, 3].map(|id| (BrokerId(id), None)));
 
         assert_eq!(with_more_replicas(&ids(&[2]), &brokers, 2), ids(&[2, 3]));
         assert_eq!(with_more_replicas(&ids(&[3]), &brokers, 3), ids(&[3, 1, 2]));
@@ -222,5 +225,14 @@ mod tests {
             with_more_replicas(&ids(&[3, 1]), &brokers, 5),
             ids(&[3, 1, 2])
         );
+    }
+
+    #[test]
+    fn a_new_replica_goes_to_another_rack() {
+        let racks = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")];
+        let brokers = Racks::from(racks.map(|(id, rack)| (BrokerId(id), Some(rack))));
+
+        let replicas = with_more_replicas(&[BrokerId(1)], &brokers, 3);
+        assert_eq!(replicas, [1, 3, 5].map(BrokerId));
     }
 }
