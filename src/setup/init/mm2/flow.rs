@@ -12,7 +12,6 @@ use crate::init::text::filter;
 
 /// The default of `topics.exclude` since Kafka 4.0, without the internal topics.
 const TOPICS_EXCLUDE: &str = r".*\.replica";
-const GROUPS_EXCLUDE: &str = "console-consumer-.*, connect-.*, __.*";
 
 /// Configs that cannot work at another cluster, whatever `config.properties.exclude` says.
 const NEVER_COPIED: [&str; 2] = [
@@ -321,11 +320,12 @@ impl<'f> FlowKeys<'f> {
             _ => {}
         }
 
+        // MirrorMaker 2's default would leave sink connectors (connect-.*) without their offsets.
         let exclude = self.take(&["groups.exclude", "groups.blacklist"]);
         Ok(Settings {
             skips_groups: groups.is_empty() || syncs == Some(false),
             groups,
-            groups_exclude: patterns(exclude, GROUPS_EXCLUDE, notes)?,
+            groups_exclude: patterns(exclude, "", notes)?,
             groups_seconds: self.groups_seconds(notes)?,
             ..Settings::default()
         })

@@ -251,10 +251,7 @@ mod tests {
         assert_eq!(flow.source.servers.unwrap(), servers);
         assert_eq!(flow.topics.unwrap(), [".*"]);
         let settings = flow.settings;
-        assert_eq!(
-            settings.groups_exclude,
-            ["console-consumer-.*", "connect-.*", "__.*"]
-        );
+        assert_eq!(settings.groups_exclude, [""; 0]);
         assert!(!settings.skips_groups && settings.config_exclude.is_empty());
         let mut exclude = NamePatterns::default();
         for text in &settings.exclude {
