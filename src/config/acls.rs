@@ -9,6 +9,10 @@ use truemirror_domain::topics::read_only;
 
 use super::{NamePatterns, PatternError, TopicFilter};
 
+/// The value of `mirror.acls.include` that selects the ACLs of applications. It leaves out those of
+/// the cluster resource, which belong to the administrators and brokers of one cluster.
+pub const APPLICATION_ACLS: &str = r#"["TOPIC", "GROUP", "TRANSACTIONAL_ID"]"#;
+
 /// Why a text is no pattern for ACLs.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AclPatternError {

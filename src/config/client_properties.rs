@@ -67,6 +67,30 @@ pub(super) fn is_of_kafka(properties: &Properties) -> bool {
     keys.any(|(key, _)| is_name(key) && key.contains('.'))
 }
 
+/// The warning about a file that has no setting of a Kafka connection, and so means PLAINTEXT.
+/// `None` also for a file that cannot be read, which the configuration reports as an error.
+pub fn properties_file_warning(file: &Path) -> Option<String> {
+    let properties = Properties::read(file).ok()?;
+    let is_known = |key: &str| key.ends_with(PROTOCOL) || key.ends_with("bootstrap.servers");
+    if properties.iter().any(|(key, _)| is_known(key)) {
+        return None;
+    }
+
+    let mut words = properties.iter().flat_map(<[&str; 2]>::from);
+    let file = file.display();
+    Some(if words.any(|word| word.contains("LoginModule")) {
+        format!(
+            "{file} is a JAAS file, not a properties file, so truemirror connects with PLAINTEXT. \
+             Use a file with security.protocol, sasl.mechanism and sasl.jaas.config"
+        )
+    } else {
+        format!(
+            "{file} has no security.protocol, so truemirror connects with PLAINTEXT. Set it, or \
+             remove properties_file"
+        )
+    })
+}
+
 /// TLS and login of `properties`, the content of `file`. `prefix` is empty, or a cluster alias of
 /// MirrorMaker 2 with its dot. Logs the keys that have no effect.
 pub(super) fn read(
@@ -216,15 +240,8 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
     let protocols = ["TLS", "SSL", "TLSv1.2", "TLSv1.3"];
     take_one_of(settings, &["ssl.protocol"], &protocols);
 
-    if let Some(versions) = settings.take(&["ssl.enabled.protocols"])
-        && !versions
-            .text
-            .split(',')
-            .any(|version| version.trim() == "TLSv1.2")
-    {
-        let allowed = "a list with TLSv1.2, because truemirror always offers TLS 1.2 and 1.3";
-        settings.refuse_value(&versions, allowed);
-    }
+    let offers_tls_1_2 = enables_tls_1_2(settings);
+
     take_one_of(
         settings,
         &["enable.ssl.certificate.verification"],
@@ -241,7 +258,21 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
         ca_file: read_trust(settings, &[""], "ssl.ca"),
         identity: read_identity(settings),
         verify_hostname,
+        offers_tls_1_2,
     }
+}
+
+/// TLS 1.3 is offered in any case, and no version before 1.2.
+fn enables_tls_1_2(settings: &mut Settings<'_>) -> bool {
+    let Some(versions) = settings.take(&["ssl.enabled.protocols"]) else {
+        return true;
+    };
+    let has = |wanted| versions.text.split(',').any(|item| item.trim() == wanted);
+
+    if !has("TLSv1.2") && !has("TLSv1.3") {
+        settings.refuse_value(&versions, "a list with TLSv1.2 or TLSv1.3");
+    }
+    has("TLSv1.2")
 }
 
 /// The trusted certificates. Java's keys begin with one of `starts`, those of librdkafka with
@@ -774,7 +805,7 @@ mod tests {
             ("", "a.security.protocol=SSL", "properties_prefix = \"a.\""),
             (TLS, "ssl.cipher.suites=x", "ssl.cipher.suites: affects TLS"),
             (TLS, "ssl.crl.location=x", "ssl.crl.location: affects TLS"),
-            (TLS, "ssl.enabled.protocols=TLSv1.3", "found TLSv1.3"),
+            (TLS, "ssl.enabled.protocols=TLSv1.1", "found TLSv1.1"),
             (
                 TLS,
                 "enable.ssl.certificate.verification=false",

@@ -221,7 +221,14 @@ impl<'p> Settings<'p> {
     /// Records a fault with the value of a setting that is no secret.
     pub(super) fn refuse_value(&mut self, setting: &Setting, allowed: &str) {
         let text = setting.text.as_str();
-        let found = if is_name(text) { text } else { "another value" };
+        let unquoted = text.trim_matches(['"', '\'']);
+        let found = if is_name(text) {
+            text.to_owned()
+        } else if is_name(unquoted) {
+            format!("{text} with quotes, which a properties file keeps as part of the value")
+        } else {
+            "another value".to_owned()
+        };
         self.refuse(setting, &format!("found {found}, allowed: {allowed}"));
     }
 

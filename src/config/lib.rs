@@ -44,9 +44,10 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
-pub use self::acls::{AclFilter, AclPatternError};
+pub use self::acls::{APPLICATION_ACLS, AclFilter, AclPatternError};
 pub use self::address::HostPortError;
 pub use self::changes::Changes;
+pub use self::client_properties::properties_file_warning;
 pub use self::client_settings::is_security_key;
 pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors, KeyType};

@@ -99,6 +99,8 @@ pub struct ClientTls {
     pub identity: Option<Identity>,
     /// The server certificate must match the host name.
     pub verify_hostname: bool,
+    /// False if only TLS 1.3 is offered.
+    pub offers_tls_1_2: bool,
 }
 
 /// A certificate with its key.

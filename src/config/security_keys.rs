@@ -93,6 +93,7 @@ fn read_keys(section: &Section<'_>) -> Security {
         ca_file: read_trust(section),
         identity: read_client_identity(section),
         verify_hostname: section.flag("verify_hostname", true),
+        offers_tls_1_2: true,
     });
 
     let needs_sasl = needs_protocol("\"SASL_PLAINTEXT\" or \"SASL_SSL\"");

@@ -601,6 +601,7 @@ mod tests {
             ca_file: Some(ca_file.clone()),
             identity: None,
             verify_hostname: true,
+            offers_tls_1_2: true,
         };
         TlsClient::new("test", &tls, Arc::new(|_| {}))
     }

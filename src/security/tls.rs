@@ -199,8 +199,13 @@ fn client_config(
         .build()
         .map_err(|error| FileError::new(&error))?;
 
+    let versions = if tls.offers_tls_1_2 {
+        rustls::DEFAULT_VERSIONS
+    } else {
+        &[&rustls::version::TLS13][..]
+    };
     let builder = ClientConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(versions)
         .map_err(|error| FileError::new(&error))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Trusted {

@@ -1,4 +1,5 @@
-//! Packs a store with a password, a value in a properties file, or a keytab into a path.
+//! Packs a store with a password, a value in a properties file, a keytab, or the demand for TLS 1.3
+//! into a path.
 //!
 //! The released types have only a path for these. The packed path is a NUL followed by JSON. No
 //! file has such a name, and the reader of the configuration refuses a NUL in a path.
@@ -15,6 +16,7 @@ enum Packed {
     Property(#[serde(with = "PropertyFields")] Property),
     Keytab(#[serde(with = "KeytabFields")] Keytab),
     Store { file: PathBuf, password: Box<Self> },
+    OnlyTls13 { ca_file: Option<PathBuf> },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -62,7 +64,7 @@ impl Packed {
             Self::Env(name) => SecretSource::Env(name),
             Self::Property(property) => SecretSource::Property(property),
             // A keytab must never be sent as a password, and nobody can open a packed path.
-            Self::Keytab(_) => SecretSource::File(self.into_path()),
+            Self::Keytab(_) | Self::OnlyTls13 { .. } => SecretSource::File(self.into_path()),
         }
     }
 }
@@ -90,7 +92,34 @@ pub(super) fn unpack_location(path: PathBuf) -> Location {
             file,
             password: password.into_secret(),
         },
-        Packed::File(_) | Packed::Env(_) | Packed::Keytab(_) => Location::File(path),
+        Packed::File(_) | Packed::Env(_) | Packed::Keytab(_) | Packed::OnlyTls13 { .. } => {
+            Location::File(path)
+        }
+    }
+}
+
+/// The settings that travel in the `ca_file` of a client.
+pub(super) struct Trust {
+    pub(super) ca_file: Option<Location>,
+    pub(super) offers_tls_1_2: bool,
+}
+
+pub(super) fn pack_trust(trust: Trust) -> Option<PathBuf> {
+    let ca_file = trust.ca_file.map(pack_location);
+    if trust.offers_tls_1_2 {
+        return ca_file;
+    }
+    Some(Packed::OnlyTls13 { ca_file }.into_path())
+}
+
+pub(super) fn unpack_trust(path: Option<PathBuf>) -> Trust {
+    let (ca_file, offers_tls_1_2) = match path.as_deref().map(Packed::of_path) {
+        Some(Packed::OnlyTls13 { ca_file }) => (ca_file, false),
+        _ => (path, true),
+    };
+    Trust {
+        ca_file: ca_file.map(unpack_location),
+        offers_tls_1_2,
     }
 }
 

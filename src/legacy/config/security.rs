@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use truemirror_config::{self as plain, ConfigErrors, KerberosLogin, Keytab};
 
 use super::packed::{
-    is_packed, pack_keytab, pack_location, pack_property, unpack_keytab, unpack_location,
-    unpack_secret,
+    Trust, is_packed, pack_keytab, pack_location, pack_property, pack_trust, unpack_keytab,
+    unpack_location, unpack_secret, unpack_trust,
 };
 
 /// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol`
@@ -87,7 +87,8 @@ pub struct ClientTls {
     /// system.
     ///
     /// This path, those of [`Identity`] and that of a [`SecretSource`] are opaque if they stand for
-    /// a store with a password, or for a value in a properties file.
+    /// a store with a password, or for a value in a properties file. This path is also opaque if a
+    /// properties file enables only TLS 1.3.
     pub ca_file: Option<PathBuf>,
     /// Our certificate, for mutual TLS.
     pub identity: Option<Identity>,
@@ -98,7 +99,10 @@ pub struct ClientTls {
 impl From<plain::ClientTls> for ClientTls {
     fn from(tls: plain::ClientTls) -> Self {
         Self {
-            ca_file: tls.ca_file.map(pack_location),
+            ca_file: pack_trust(Trust {
+                ca_file: tls.ca_file,
+                offers_tls_1_2: tls.offers_tls_1_2,
+            }),
             identity: tls.identity.map(Into::into),
             verify_hostname: tls.verify_hostname,
         }
@@ -107,10 +111,12 @@ impl From<plain::ClientTls> for ClientTls {
 
 impl From<ClientTls> for plain::ClientTls {
     fn from(tls: ClientTls) -> Self {
+        let trust = unpack_trust(tls.ca_file);
         Self {
-            ca_file: tls.ca_file.map(unpack_location),
+            ca_file: trust.ca_file,
             identity: tls.identity.map(Into::into),
             verify_hostname: tls.verify_hostname,
+            offers_tls_1_2: trust.offers_tls_1_2,
         }
     }
 }

@@ -50,25 +50,31 @@ pub(super) fn named_files(config: &Config, file: &Path) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::from_iter(std::path::absolute(file));
 
     // `config` does not remember a properties file that has no secret.
-    if let Ok((_, tables)) = Config::load_tables(file, config.site.as_deref()) {
-        files.extend(files_in_value("", &toml::Value::Table(tables)));
-    }
+    files.extend(files_in_keys(config, file, "_file"));
     for client in clients(config) {
         files.extend(local_files(client.security));
     }
     files
 }
 
-fn files_in_value(key: &str, value: &toml::Value) -> Vec<PathBuf> {
+/// The files in the keys with this `ending`.
+pub(super) fn files_in_keys(config: &Config, file: &Path, ending: &str) -> BTreeSet<PathBuf> {
+    let Ok((_, tables)) = Config::load_tables(file, config.site.as_deref()) else {
+        return BTreeSet::new();
+    };
+    BTreeSet::from_iter(files_in_value("", &toml::Value::Table(tables), ending))
+}
+
+fn files_in_value(key: &str, value: &toml::Value, ending: &str) -> Vec<PathBuf> {
     match value {
-        toml::Value::String(path) if key.ends_with("_file") => vec![path.into()],
+        toml::Value::String(path) if key.ends_with(ending) => vec![path.into()],
         toml::Value::Array(list) => list
             .iter()
-            .flat_map(|item| files_in_value(key, item))
+            .flat_map(|item| files_in_value(key, item, ending))
             .collect(),
         toml::Value::Table(table) => table
             .iter()
-            .flat_map(|(key, item)| files_in_value(key, item))
+            .flat_map(|(key, item)| files_in_value(key, item, ending))
             .collect(),
         _ => Vec::new(),
     }

@@ -4,14 +4,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use truemirror_config::{Config, Sasl};
+use truemirror_config::{Config, Sasl, properties_file_warning};
 use truemirror_kafka::network::login::local_faults::{enctypes_fault, local_faults};
 use truemirror_security::{FileError, TlsServer, read_secret};
 
-use super::named_files::clients;
+use super::named_files::{clients, files_in_keys};
 use super::report::CheckReport;
 use super::table::Findings;
 use super::{DESTINATION, literals, ports, service_access};
+use crate::survey::Remedy;
 
 const REMEDY: &str = "correct this section, or the file or variable that it refers to";
 
@@ -64,6 +65,22 @@ pub(super) fn check_process(config: &Config, file: Option<&Path>, report: &mut C
     ports::check(config, report);
     if let Some(file) = file {
         service_access::check(config, file, report);
+        check_properties_files(config, file, report);
+    }
+}
+
+fn check_properties_files(config: &Config, file: &Path, report: &mut CheckReport) {
+    // A pipe can be read only once.
+    if !file.is_file() {
+        return;
+    }
+
+    let files = files_in_keys(config, file, "properties_file");
+    for found in files
+        .iter()
+        .filter_map(|file| properties_file_warning(file))
+    {
+        report.warn("configuration", "all", found, Remedy::in_finding());
     }
 }
 

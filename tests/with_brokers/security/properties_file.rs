@@ -82,7 +82,7 @@ async fn stores_and_pem_inside_a_properties_file_connect_to_brokers() {
             .replace('\n', " \\\n")
     };
     let text = format!(
-        "security.protocol=SSL\nssl.truststore.certificates={}\nssl.keystore.certificate.chain={}\nssl.keystore.key={}\n",
+        "security.protocol=SSL\nssl.enabled.protocols=TLSv1.3\nssl.truststore.certificates={}\nssl.keystore.certificate.chain={}\nssl.keystore.key={}\n",
         pem(&pair.authority.ca_file()),
         pem(&us.cert_file),
         pem(&us.key_file)

@@ -168,3 +168,21 @@ fn a_file_that_the_owner_of_the_directory_cannot_read_is_named() {
         assert_checked(dir.path(), &tables, "", 0, "0 WARN, 0 FAIL");
     }
 }
+
+#[test]
+fn a_properties_file_that_would_not_secure_the_connection_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let jaas = include_str!("../../data/imports/jaas-as-properties.conf");
+    let quoted = include_str!("../../data/imports/quoted-protocol.properties");
+    let tables = format!("{SOURCE}\nproperties_file = 'client'");
+
+    for (text, code, part) in [
+        (jaas, 0, "client is a JAAS file, not a properties file"),
+        ("", 0, "client has no security.protocol"),
+        (quoted, 78, "found \"SSL\" with quotes"),
+        ("security.protocol=PLAINTEXT", 0, " 0 WARN"),
+    ] {
+        fs::write(dir.path().join("client"), text).unwrap();
+        assert_checked(dir.path(), &tables, "", code, part);
+    }
+}

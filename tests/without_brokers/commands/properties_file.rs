@@ -3,9 +3,11 @@
 use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use tokio::io::AsyncReadExt as _;
 use truemirror_config::{Sasl, Security};
-use truemirror_security::read_secret;
+use truemirror_security::{TlsClient, read_secret};
 
 const CLIENT: &str = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\n\
                       sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \\\n  \
@@ -136,5 +138,38 @@ fn faults_name_the_table_the_file_and_the_key() {
         let faults = Security::parse("t", &format!("protocol = \"SSL\"\n{keys}")).unwrap_err();
         assert_eq!(faults.faults.len(), 1, "{faults}");
         assert!(faults.to_string().contains(wanted), "{faults}");
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_enables_only_tls_1_3_offers_no_other_version() {
+    // The extension supported_versions of a ClientHello.
+    const ONLY_1_3: &[u8] = &[0, 43, 0, 3, 2, 3, 4];
+    const BOTH: &[u8] = &[0, 43, 0, 5, 4, 3, 4, 3, 3];
+
+    let hardened = include_str!("../../data/imports/tls13-only.properties");
+    let authority = crate::support::security::Authority::new("brokers");
+    let file = authority.directory().join("client.properties");
+
+    for (text, versions) in [(hardened, ONLY_1_3), ("security.protocol=SSL\n", BOTH)] {
+        let trust = authority.ca_file();
+        std::fs::write(
+            &file,
+            format!("{text}ssl.truststore.location={}", trust.display()),
+        )
+        .unwrap();
+        let tls = table(&file, "").unwrap().tls.unwrap();
+
+        let client = TlsClient::new("test", &tls, Arc::new(|_| {}));
+        let (ours, mut theirs) = tokio::io::duplex(1 << 16);
+        let mut hello = Vec::with_capacity(1 << 16);
+        tokio::select! {
+            connected = client.connect("broker", ours) => panic!("{:?}", connected.err()),
+            read = theirs.read_buf(&mut hello) => read.unwrap(),
+        };
+        assert!(
+            hello.windows(versions.len()).any(|bytes| bytes == versions),
+            "{text}"
+        );
     }
 }

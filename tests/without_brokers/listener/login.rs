@@ -178,6 +178,7 @@ impl Listening {
                 ca_file: Some(self.authority.ca_file().into()),
                 identity: None,
                 verify_hostname: true,
+                offers_tls_1_2: true,
             }),
             sasl: Some(self.scram(user, password)),
         };
@@ -351,6 +352,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
                 key_password: None,
             }),
             verify_hostname: true,
+            offers_tls_1_2: true,
         }),
         sasl: None,
     };
@@ -487,6 +489,7 @@ async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
             ca_file: Some(Location::File(ca_file)),
             identity: None,
             verify_hostname: false,
+            offers_tls_1_2: true,
         }),
         sasl: None,
     };

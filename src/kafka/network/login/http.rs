@@ -48,6 +48,7 @@ impl HttpClient {
             ca_file,
             identity: None,
             verify_hostname: true,
+            offers_tls_1_2: true,
         };
         let whose = format!("the token endpoint of {whose}");
         Self {

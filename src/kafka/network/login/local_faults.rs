@@ -50,6 +50,7 @@ fn inputs(security: &Security) -> Vec<Input<'_>> {
                         ca_file: client.ca_file.clone(),
                         identity: None,
                         verify_hostname: true,
+                        offers_tls_1_2: true,
                     })));
                 }
             }
