@@ -360,14 +360,19 @@ impl MirrorBuilder<'_> {
                 mirror.groups.interval,
             ));
         }
-        if let Some(pairing) = context.states.pairing(&mirror.name) {
-            let is_fenced = mirror.policy.fence_standby;
+
+        let pairing = context.states.pairing(&mirror.name);
+        let is_pair = pairing.is_some();
+        let is_fenced = mirror.policy.fence_standby;
+        if is_pair || is_fenced {
             jobs.push(standby_fence::run(
                 context.clone(),
                 pairing,
                 Arc::clone(&read_only),
                 is_fenced,
             ));
+        }
+        if is_pair {
             let filter = mirror.topics.filter.clone();
             jobs.push(selection_note::run(context.clone(), filter));
         }

@@ -182,6 +182,7 @@ impl View {
             observations,
             jobs: runs_jobs.then(|| job_reads(mirror)),
             is_regular_look: occasion == Occasion::RegularLook,
+            has_failed_acl_sync: false,
         };
         mirror.inspector.inspect(depth, limit, &measured).await
     }

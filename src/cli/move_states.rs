@@ -11,10 +11,9 @@ use truemirror_config::Config;
 use truemirror_domain::append::{AppendConfig, Comparison, producer_id};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
-use truemirror_domain::state_topic::values::{new_configs, new_replicas};
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::wall_clock_ms;
-use truemirror_kafka::admin::{NewTopic, create_topic};
+use truemirror_kafka::admin::negotiation::WantedTopic;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::offsets::list_groups;
 use truemirror_kafka::network::dial::Secured;
@@ -40,18 +39,16 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
     let partitions = check_topics(&metadata, from, to)?;
     wait_for_empty_group(&cluster, config).await?;
 
-    let new = NewTopic {
-        name: to.into(),
-        partitions: partitions.try_into()?,
-        replication_factor: new_replicas(config.state.replication_factor, metadata.brokers.len()),
-        configs: new_configs(),
-    };
-    let before = log_ranges(&cluster, from, new.partitions).await?;
-    create_topic(&cluster.controller().await?, &new, false, request_timeout).await?;
+    let partitions = partitions.try_into()?;
+    let before = log_ranges(&cluster, from, partitions).await?;
+    let factor = config.state.replication_factor;
+    WantedTopic::state_topic(to, partitions, factor, metadata.brokers.len())
+        .create(&cluster.controller().await?, request_timeout)
+        .await?;
 
     let copying = async {
         // This waits for the leaders of the new topic.
-        log_ranges(&cluster, to, new.partitions).await?;
+        log_ranges(&cluster, to, partitions).await?;
 
         let mut records = 0_i64;
         for (partition, range) in before.clone() {
@@ -59,7 +56,7 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
             records = records.saturating_add(copied);
         }
 
-        let after = log_ranges(&cluster, from, new.partitions).await?;
+        let after = log_ranges(&cluster, from, partitions).await?;
         if after != before {
             let text = format!("a process wrote to {from} during the move; stop all processes");
             return Err(text.into());

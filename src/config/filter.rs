@@ -92,6 +92,13 @@ impl NamePatterns {
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         self.compiled.texts.iter().map(|text| &**text)
     }
+
+    /// The list in TOML, with `more` patterns at its end. Advice prints the whole list, because a
+    /// list in the file replaces the default entries.
+    pub fn list_with(&self, more: impl IntoIterator<Item = String>) -> String {
+        let texts = self.texts().map(str::to_owned).chain(more);
+        format!("{:?}", Vec::from_iter(texts))
+    }
 }
 
 fn compile(pattern: &str) -> Result<Regex, PatternError> {

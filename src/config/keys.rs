@@ -104,12 +104,6 @@ fn read_mirrors(root: &Section<'_>, destination: &Destination, state_topic: &str
     let mut mirrors = Vec::new();
     for section in sections {
         let mirror = read_mirror(&section, destination, state_topic, &mirrors);
-        if mirror.policy.fence_standby && mirror.pair.is_none() {
-            section.report_at_value(
-                "policy",
-                "fence_standby requires the pair setting in [[mirror]]",
-            );
-        }
         section.finish();
         mirrors.push(mirror);
     }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
+use truemirror_domain::state_topic::values::unfit_configs;
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, describe_configs};
+use truemirror_kafka::admin::negotiation::WantedTopic;
+use truemirror_kafka::admin::{AdminError, describe_configs};
 use truemirror_kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::RequestError;
@@ -207,17 +208,17 @@ pub(super) async fn prepare(
         token.cancelled().await;
     }
 
-    let new = NewTopic {
-        name: Arc::clone(&topic.name),
-        partitions: topic.partitions,
-        replication_factor: new_replicas(topic.replication_factor, metadata.brokers.len()),
-        configs: new_configs(),
-    };
-    match create_topic(&connection, &new, false, timeout).await {
+    let brokers = metadata.brokers.len();
+    let wanted = WantedTopic::state_topic(
+        &topic.name,
+        topic.partitions,
+        topic.replication_factor,
+        brokers,
+    );
+    match wanted.create(&connection, timeout).await {
         Ok(_) => {
             tracing::info!(
                 topic = %topic.name, partitions = topic.partitions,
-                replication_factor = new.replication_factor,
                 "created the state topic"
             );
             Ok(None)

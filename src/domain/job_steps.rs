@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule};
+use crate::access::own_principals::own_principals;
 use crate::access::quotas::{QuotaChange, Quotas, quota_changes};
 use crate::claims::{AclClaims, GroupConfigClaims, QuotaNotes, with_highest_quotas};
 use crate::failback::paired_acls::PairedAcls;
@@ -25,6 +26,9 @@ pub struct AclFacts<'f> {
     pub paired: Option<PairedAcls>,
     /// By the records of this mirror alone. A pair has them from its plan.
     pub active_topics: ActiveTopics,
+    pub state_topic: &'f str,
+    /// The principal of truemirror's login at the source, unless only the brokers know it.
+    pub source_principal: Option<&'f str>,
 }
 
 /// The result still has write fences and ACLs that other mirrors claim, because the job must read
@@ -34,11 +38,21 @@ pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -
         source,
         destination,
     } = facts.acls;
-    let is_selected = |rule: &AclRule| is_configured(rule) && !facts.returning.contains(rule);
 
     // The ACLs that test for a superuser are no copies, and their own job removes them.
     let mut owned = facts.recorded;
     owned.retain(|rule| !is_probe(rule));
+
+    // truemirror's grants on the source are never copied. Older versions did copy them, and it may
+    // depend on those copies by now, so they stay for as long as they exist.
+    let own = own_principals(source, facts.state_topic, facts.source_principal);
+    let is_for_applications = |rule: &AclRule| !own.contains(&*rule.principal);
+    let is_copy = |rule: &AclRule| owned.contains(rule) && destination.contains(rule);
+    let is_selected = |rule: &AclRule| {
+        is_configured(rule)
+            && !facts.returning.contains(rule)
+            && (is_for_applications(rule) || is_copy(rule))
+    };
     if let Some(paired) = &facts.paired {
         return paired.changes(source, destination, &owned, is_selected);
     }
@@ -80,4 +94,52 @@ pub fn group_config_step(
         .into_iter()
         .partition(|change| claims.allows(group, change, configs.destination));
     GroupConfigStep { changes, contested }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::authorizer::example_rules;
+
+    fn rules(text: &str) -> BTreeSet<AclRule> {
+        example_rules(text).into_iter().collect()
+    }
+
+    fn changes(login: &str, source: &str, destination: &str, recorded: &str) -> AclChanges {
+        let facts = AclFacts {
+            acls: &BySide {
+                source: rules(source),
+                destination: rules(destination),
+            },
+            recorded: rules(recorded),
+            returning: BTreeSet::new(),
+            claims: &AclClaims::default(),
+            paired: None,
+            active_topics: ActiveTopics::default(),
+            state_topic: "states",
+            source_principal: Some(login),
+        };
+        acl_step(facts, |_| true)
+    }
+
+    #[test]
+    fn the_grants_of_truemirror_are_not_copied() {
+        let source = "tm Describe g:*, east Write states, east Read g:*, shop Read orders";
+        let created = changes("User:tm", source, "", "").create;
+        assert_eq!(created, rules("shop Read orders"));
+
+        let shared = "ANONYMOUS Read orders";
+        let created = changes("User:ANONYMOUS", shared, "", "").create;
+        assert_eq!(created, rules(shared));
+    }
+
+    #[test]
+    fn a_grant_that_an_older_version_copied_stays_but_is_not_created_again() {
+        let grant = "tm Describe g:*";
+        assert!(changes("User:tm", grant, grant, grant).is_empty());
+
+        let after_removal = changes("User:tm", grant, "", grant);
+        assert_eq!(after_removal.create, rules(""));
+        assert_eq!(after_removal.forget, rules(grant));
+    }
 }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod address;
 pub mod append;
 pub mod assign;
+pub mod broker_limits;
 pub mod claims;
 pub mod comparison;
 pub mod error_chain;

@@ -35,6 +35,10 @@ pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
     let acls = match describe_acls(&connection, request_timeout).await {
         Ok(acls) => Some(acls),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => None,
+        Err(error) if error.is_unsupported() => {
+            let cause = "its brokers do not support ACL requests";
+            return Err(Unread::Incomplete(cause.to_owned()));
+        }
         Err(error) if error.code().is_some() => {
             return Err(Unread::Blocked(chain(&error).to_string()));
         }

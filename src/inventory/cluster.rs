@@ -9,12 +9,14 @@ use std::time::Duration;
 use futures::future::join;
 use tokio::time::{Instant, timeout};
 use truemirror_config::Scope;
-use truemirror_domain::access::authorizer::Settings;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::authorizer::{Acls, Decision, Settings};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::{Readings, Seen, Unread};
 use truemirror_kafka::admin::broker_settings::broker_settings;
-use truemirror_kafka::admin::describe_some_configs;
+use truemirror_kafka::admin::default_access::{AccessProbe, DefaultAccess};
 use truemirror_kafka::admin::permissions::{Visibility, visibility};
+use truemirror_kafka::admin::{Configs, describe_some_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::listing::hidden_scopes;
 use truemirror_kafka::membership::described::describe_members;
@@ -224,14 +226,67 @@ impl ClusterReader<'_> {
             .collect()
     }
 
-    pub async fn authorizer_settings(&self) -> Result<Settings, Unread> {
+    /// The settings of one broker.
+    pub async fn broker_configs(&self) -> Result<Configs, Unread> {
         let configs = self.in_time(broker_settings(self.cluster)).await?;
-        let configs =
-            configs.ok_or_else(|| self.unread("its broker configs", "no broker describes them"))?;
+        configs.ok_or_else(|| self.unread("its broker configs", "no broker describes them"))
+    }
+
+    /// `rules` are all ACLs of the cluster.
+    #[truemirror_host::boxed]
+    pub async fn authorizer_settings(&self, rules: &BTreeSet<AclRule>) -> Result<Settings, Unread> {
+        let shown = self.shown_settings().await;
+        let is_known = |settings: &Settings| settings.without_acl != Decision::Unknown;
+        if shown.as_ref().is_ok_and(is_known) {
+            return shown;
+        }
+
+        let without_acl = match self.probe_default_access(&Acls::new(rules)).await {
+            Ok(DefaultAccess::Closed) => Decision::Denied,
+            Ok(DefaultAccess::Open) => Decision::Allowed,
+            Ok(DefaultAccess::OpenUnlessSuperuser | DefaultAccess::Unknown) | Err(_) => {
+                return shown;
+            }
+        };
+        Ok(Settings {
+            without_acl,
+            ..shown.unwrap_or_default()
+        })
+    }
+
+    /// What the cluster allows on a resource that has none of its `acls`.
+    #[truemirror_host::boxed]
+    pub async fn default_access(&self, acls: &Acls) -> Result<DefaultAccess, Unread> {
+        match self.shown_settings().await.map(|shown| shown.without_acl) {
+            Ok(Decision::Denied) => Ok(DefaultAccess::Closed),
+            Ok(Decision::Allowed) => Ok(DefaultAccess::Open),
+            Ok(Decision::Unknown) | Err(_) => self.probe_default_access(acls).await,
+        }
+    }
+
+    async fn shown_settings(&self) -> Result<Settings, Unread> {
+        let configs = self.broker_configs().await?;
+
+        // A service can filter the settings that it shows. A missing key proves nothing then.
+        if !configs.contains_key("authorizer.class.name") {
+            return Ok(Settings::default());
+        }
 
         let values = configs
             .iter()
             .map(|(key, entry)| (&**key, entry.value.as_deref()));
         Ok(Settings::of_broker(&values.collect()))
+    }
+
+    async fn probe_default_access(&self, acls: &Acls) -> Result<DefaultAccess, Unread> {
+        const SUBJECT: &str = "whether it allows resources without ACLs";
+
+        let connection = self.read(SUBJECT, self.cluster.any(Lane::Control)).await?;
+        let probe = AccessProbe {
+            cluster: self.cluster,
+            connection: &connection,
+            timeout: self.request_timeout(),
+        };
+        self.read(SUBJECT, probe.default_access(acls)).await
     }
 }

@@ -110,9 +110,13 @@ impl Inspector {
         &self,
         topics: &[Arc<str>],
         time_limit: Duration,
+        measured: &Measured,
     ) -> Option<Finding> {
         let situation = self.situation(Depth::Switch, time_limit).await;
-        let facts = MirrorFacts::local(&situation);
+        let facts = MirrorFacts {
+            measured,
+            ..MirrorFacts::local(&situation)
+        };
         let survey = TopicSurvey {
             moving: topics.iter().cloned().collect(),
             ..TopicSurvey::default()

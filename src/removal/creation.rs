@@ -6,17 +6,18 @@ use std::time::Duration;
 
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::takeover::Tiering;
-use truemirror_domain::topics::desired::{ConfigChange, Policy, Values, creation, held_configs};
+use truemirror_domain::topics::desired::{Values, held_configs};
 use truemirror_domain::topics::replication::BROKER_DEFAULT;
 use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator};
+use truemirror_kafka::admin::new_topics::NewCopy;
 use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective,
-    is_retriable_admin_error, to_be_copied, topic_configs, validate_topic_configs,
+    is_retriable_admin_error, to_be_copied, topic_configs,
 };
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::network::connection::Connection;
-use truemirror_wire::error_code::ErrorCode;
 
 use super::obstacle::{Obstacle, Resource, is_denied};
 use super::subject::Subject;
@@ -73,38 +74,38 @@ pub(super) async fn creation_obstacle(
     let replication = subject.replication_of_new_topic();
     let replication_factor =
         choose_replication_factor(cluster, &controller, &subject.unused_name(), replication).await;
-    let policy = Policy {
-        config_exclude: &|key: &str| settings.config_exclude.matches(key),
-        replication_factor,
-    };
     let source = topic_configs(&to_be_copied(&configs.source, &configs.destination));
-    let planned = creation(subject.partition_count(Side::Source), &source, policy);
-    let destination = effective(&configs.destination);
-    let held = held_configs(&source.effective, &destination);
 
     // Brokers validate configs, replicas and policies only for a free name.
-    let mut new_topic = NewTopic {
-        name: subject.unused_name(),
-        partitions: planned.partitions,
-        replication_factor: planned.replication_factor,
-        configs: planned.configs.clone().into_iter().collect(),
-    };
-    let mut validated = validate(&controller, &new_topic, timeout).await;
-
-    // The real creation leaves out the copied configs that the destination refuses.
-    let error_code = validated.as_ref().err().and_then(AdminError::code);
-    if error_code.is_some_and(ErrorCode::blames_a_config) {
-        new_topic.configs.retain(|(key, _)| held.contains_key(key));
-        validated = validate(&controller, &new_topic, timeout).await;
+    let wanted = NewCopy {
+        name: &subject.unused_name(),
+        partitions: subject.partition_count(Side::Source),
+        source: &source,
+        defaults: &configs.destination,
+        is_excluded: &|key| settings.config_exclude.matches(key),
+        replication_factor,
+        fewest_replicas: replication.required(),
+        tiering: Values::new(),
     }
+    .wanted();
+    let negotiator = Negotiator {
+        connection: &controller,
+        timeout,
+        known_limit: &KnownBatchLimit::default(),
+    };
 
-    // The held configs that this validation has not covered are tried on the old topic.
-    let mut unvalidated: Values = held
+    // The held configs that this validation does not cover are tried on the old topic.
+    let destination = effective(&configs.destination);
+    let mut unvalidated: Values = held_configs(&source.effective, &destination)
         .into_iter()
         .map(|(key, rule)| (key, rule.value()))
         .collect();
-    match validated {
-        Ok(()) => unvalidated.retain(|key, _| !planned.configs.contains_key(key)),
+    match negotiator.new_topic(&wanted).await {
+        Ok(_) => {
+            for (key, _) in &wanted.topic.configs {
+                unvalidated.remove(key);
+            }
+        }
         Err(error) if is_denied(&error) => {
             if let Some(obstacle) = obstacle_by_brokers(subject).await? {
                 return Ok(Some(obstacle));
@@ -120,26 +121,29 @@ pub(super) async fn creation_obstacle(
     if Tiering::of(&destination) != Tiering::Off {
         unvalidated.retain(|key, _| !key.starts_with("retention.") && &**key != "cleanup.policy");
     }
-    hold_obstacle(subject, unvalidated.into_iter().collect()).await
+    hold_obstacle(subject, &destination, unvalidated.into_iter().collect()).await
 }
 
 /// Why the existing topic could not get these configs.
 pub(super) async fn hold_obstacle(
     subject: &Subject<'_>,
-    held: Vec<(Arc<str>, Arc<str>)>,
+    effective: &Values,
+    mut held: Vec<(Arc<str>, Arc<str>)>,
 ) -> Result<Option<Obstacle>, Unknown> {
     if held.is_empty() {
         return Ok(None);
     }
 
-    let changes: Vec<ConfigChange> = held
-        .into_iter()
-        .map(|(key, value)| (key, Some(value)))
-        .collect();
-    let connection = subject.connection(Side::Destination).await?;
-    let timeout = subject.settings.request_timeout;
-    match validate_topic_configs(&connection, subject.name, &changes, timeout).await {
-        Ok(()) => Ok(None),
+    let negotiator = Negotiator {
+        connection: &subject.connection(Side::Destination).await?,
+        timeout: subject.settings.request_timeout,
+        known_limit: &KnownBatchLimit::default(),
+    };
+    match negotiator
+        .overrides(subject.name, effective, &mut held)
+        .await
+    {
+        Ok(_) => Ok(None),
         Err(error) => {
             Obstacle::of_refusal(error, "override the configs of the mirrored topic").map(Some)
         }

@@ -74,7 +74,6 @@ impl Subject<'_> {
     pub(super) async fn rescue_obstacle(&self) -> Result<Option<Obstacle>, Unknown> {
         let topic = RescueTopic {
             name: &self.unused_name(),
-            rescued_topic: self.name,
             partitions: self.partition_count(Side::Destination),
             replication_factor: self.rescue_replication_factor().await?,
         };
@@ -109,7 +108,7 @@ impl Subject<'_> {
         let is_excluded = |key: &str| self.settings.config_exclude.matches(key);
 
         let held = to_be_held(&source, &destination, self.restored_configs, is_excluded);
-        hold_obstacle(self, held).await
+        hold_obstacle(self, &destination.effective, held).await
     }
 
     /// The rights on the topic that the next copy needs at one side, and that truemirror lacks.

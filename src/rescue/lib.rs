@@ -433,7 +433,6 @@ impl Rescue {
         let name = &parts.rescue_topic;
         let topic = RescueTopic {
             name,
-            rescued_topic: &parts.topic,
             partitions: parts.partitions,
             replication_factor: parts.replication_factor,
         };

@@ -9,7 +9,7 @@ use truemirror_domain::state_topic::differences::{
 use crate::schema::wire_struct;
 
 /// The kinds by their stored numbers.
-const KINDS: [(i8, DifferenceKind); 20] = [
+const KINDS: [(i8, DifferenceKind); 21] = [
     (0, DifferenceKind::NoLeader),
     (1, DifferenceKind::LeaderSilent),
     (2, DifferenceKind::Unreplicated),
@@ -30,6 +30,7 @@ const KINDS: [(i8, DifferenceKind); 20] = [
     (17, DifferenceKind::FinalConfigs),
     (18, DifferenceKind::UnmirroredInput),
     (19, DifferenceKind::TopicFailed),
+    (20, DifferenceKind::BatchLimit),
 ];
 
 wire_struct! {

@@ -12,7 +12,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::acls::{delete_acls, describe_acls_like};
-use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, delete_topic};
+use truemirror_kafka::admin::negotiation::WantedTopic;
+use truemirror_kafka::admin::{AdminError, NewTopic, delete_topic};
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::consumer_groups::offsets::{
     Committed, commit_offsets, coordinators, fetch_offsets, logs,
@@ -127,8 +128,9 @@ impl Canary {
             configs: vec![("message.timestamp.type".into(), "CreateTime".into())],
         };
         let connection = self.source.controller().await?;
-        let validate_only = false;
-        let created = create_topic(&connection, &topic, validate_only, self.request_timeout).await;
+        let created = WantedTopic::own(topic)
+            .create(&connection, self.request_timeout)
+            .await;
         created.map_err(|error| refused(&self.source, &error, "Create"))?;
 
         self.source.set_topics([Arc::clone(&self.name)]);

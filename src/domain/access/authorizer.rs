@@ -12,6 +12,9 @@ pub const EVERYBODY: &str = "User:*";
 /// The literal name that matches all resources of a type.
 pub const ALL_NAMES: &str = "*";
 
+/// A prefix with this ending stands for all names with that prefix which no longer pattern matches.
+pub(crate) const ANY_ENDING: char = '\0';
+
 /// The name of the only resource of the type CLUSTER.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 

@@ -2,5 +2,7 @@
 
 pub mod acls;
 pub mod authorizer;
+pub mod first_acls;
 pub mod hosts;
+pub mod own_principals;
 pub mod quotas;

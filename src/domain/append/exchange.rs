@@ -243,8 +243,8 @@ fn fill_denial(offset: i64, code: i16) -> String {
     }
     format!(
         "offset {offset} needs a control batch and the destination refuses WriteTxnMarkers with \
-         error code {code}; grant ClusterAction on the destination cluster to truemirror's \
-         principal (from Kafka 3.8 on, Alter is enough)"
+         error code {code}; grant Alter on the destination cluster to truemirror's principal \
+         (before Kafka 3.8, ClusterAction instead)"
     )
 }
 

@@ -128,6 +128,8 @@ codes! {
     NoLongerMirrored = "no-longer-mirrored",
     DeletedTopicInUse = "deleted-topic-in-use",
     NotFenced = "not-fenced",
+    BatchLimitLowered = "batch-limit-lowered",
+    StricterBrokers = "stricter-brokers",
 }
 
 impl Code {

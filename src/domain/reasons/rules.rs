@@ -337,7 +337,10 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::RescuedEarly => Rules {
+            Self::RescuedEarly
+            | Self::ConfigsRejected
+            | Self::BatchLimitLowered
+            | Self::StricterBrokers => Rules {
                 in_check: InCheck::NoRow,
                 ..usual
             },
@@ -405,7 +408,6 @@ impl Code {
             | Self::BrokerIdBusy
             | Self::Shortfall
             | Self::GroupOnBothClusters
-            | Self::ConfigsRejected
             | Self::TopicsLeftBehind
             | Self::FenceRemoved
             | Self::RecordsExpired

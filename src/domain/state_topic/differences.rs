@@ -36,6 +36,8 @@ pub enum DifferenceKind {
     /// truemirror cannot prepare a topic, and keeps trying. The subject's name is that topic, and
     /// the detail is the reason in its stored form.
     TopicFailed,
+    /// The destination does not accept the source's `max.message.bytes`.
+    BatchLimit,
 }
 
 /// The read that shows a difference.
@@ -69,7 +71,8 @@ impl DifferenceKind {
             | Self::GroupsHidden
             | Self::FinalConfigs
             | Self::UnmirroredInput
-            | Self::TopicFailed => Area::Jobs,
+            | Self::TopicFailed
+            | Self::BatchLimit => Area::Jobs,
         }
     }
 }

@@ -42,6 +42,11 @@ pub fn new_configs() -> Vec<(Arc<str>, Arc<str>)> {
         .collect()
 }
 
+/// The keys of [`new_configs`] without which a topic cannot be the state topic.
+pub fn required_keys() -> impl Iterator<Item = &'static str> {
+    CONFIGS.into_iter().map(|(key, _)| key)
+}
+
 /// The replication factor of a new state topic: `configured`, but at most the number of brokers.
 pub fn new_replicas(configured: i16, brokers: usize) -> i16 {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX);

@@ -1,7 +1,7 @@
 //! Compares the configs of mirrored topics, and decides when to send changes. Must not read or
 //! change configs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -244,6 +244,13 @@ impl Ledger {
     /// Forgets the topics that are not mirrored. At worst a refused change is sent once more.
     pub fn retain(&mut self, is_mirrored: impl Fn(&Arc<str>) -> bool) {
         self.0.retain(|(topic, _), _| is_mirrored(topic));
+    }
+
+    /// The keys of the refused changes.
+    #[doc(hidden)]
+    pub fn refused_keys(&self) -> BTreeSet<&str> {
+        let refused = self.0.iter().filter(|(_, failed)| failed.refused.is_some());
+        refused.map(|((_, key), _)| &**key).collect()
     }
 
     /// The refused changes, as messages.

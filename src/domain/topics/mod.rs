@@ -1,6 +1,7 @@
 //! The topics and configs that the destination must have. Must not change a cluster.
 
 pub mod applications;
+pub mod batch_limit;
 pub mod cleaning;
 pub mod configs;
 pub mod desired;

@@ -31,6 +31,16 @@ impl Replication {
         asked.max(self.replaced)
     }
 
+    /// The fewest replicas that the topic may get, whatever the cluster's policy allows.
+    pub fn required(self) -> i16 {
+        let required = if self.is_configured() {
+            self.configured
+        } else {
+            self.replaced
+        };
+        required.max(1)
+    }
+
     /// True if the default of the brokers serves. `default` is `None` if it is unknown.
     pub fn is_met_by_default(self, default: Option<i16>) -> bool {
         !self.is_configured() && default.unwrap_or(1) >= self.wanted()
@@ -43,12 +53,7 @@ impl Replication {
     /// for the missing brokers instead.
     pub fn acceptable(self, running_brokers: usize) -> RangeInclusive<i16> {
         let running_brokers = i16::try_from(running_brokers).unwrap_or(i16::MAX);
-        let required = if self.is_configured() {
-            self.configured
-        } else {
-            self.replaced
-        };
-        let lowest = self.wanted().min(running_brokers).max(required).max(1);
+        let lowest = self.wanted().min(running_brokers).max(self.required());
         lowest..=self.wanted().max(lowest)
     }
 }

@@ -10,7 +10,7 @@ use truemirror_config::{NameFilter, NamePatterns};
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
-use truemirror_readiness::Inspector;
+use truemirror_readiness::{Inspector, Measured};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::groups::{SwitchRounds, late_groups};
 use truemirror_sync::jobs::RoundError;
@@ -76,10 +76,15 @@ impl Switcher {
     }
 
     /// Applies the rules of `status` to fresh offsets of all groups, so that none skips a record.
-    pub(super) async fn check_groups(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+    /// After a failed ACL sync, also applies them to the ACLs that exist.
+    pub(super) async fn look_before_stop(
+        &self,
+        topics: &[Arc<str>],
+        measured: &Measured,
+    ) -> Result<(), Event> {
         match self
             .inspector
-            .look_before_stop(topics, self.context().request_timeout)
+            .look_before_stop(topics, self.context().request_timeout, measured)
             .await
         {
             None => Ok(()),

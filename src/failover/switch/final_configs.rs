@@ -9,11 +9,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::Event;
-use truemirror_domain::state_topic::config_mismatch::{self, ConfigMismatch};
+use truemirror_domain::state_topic::config_mismatch;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_domain::topics::cleaning::POLICY;
 use truemirror_kafka::cluster::Lane;
-use truemirror_sync::configs::final_changes::FinalChanges;
+use truemirror_sync::configs::final_changes::{FinalChanges, harmful_rejection};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Switcher;
@@ -94,7 +93,12 @@ impl Switcher {
             {
                 blockers.insert(
                     Arc::clone(&topic),
-                    self.harmful_rejection(&topic, &mismatch),
+                    harmful_rejection(
+                        &context.source.tools(),
+                        self.destination_name(),
+                        &topic,
+                        &mismatch,
+                    ),
                 );
             }
         }
@@ -107,33 +111,6 @@ impl Switcher {
             "truemirror is not authorized to restore the configs of {topic} on {}; {}",
             self.destination_name(),
             tools.remedy(&["AlterConfigs"], &["--topic", topic])
-        )
-    }
-
-    fn harmful_rejection(&self, topic: &str, mismatch: &ConfigMismatch) -> String {
-        let source = self.source_name();
-        let destination = self.destination_name();
-        let alter = self
-            .context()
-            .source
-            .tools()
-            .topic_configs("--alter", topic);
-
-        let is_only_compacted = &*mismatch.key == POLICY && &*mismatch.intended == "compact";
-        let alternative = if is_only_compacted {
-            format!(
-                "turn off the retention limits on {source}, where the compacted topic does not use \
-                 them: {alter} --add-config retention.ms=-1,retention.bytes=-1"
-            )
-        } else {
-            format!(
-                "set a value on {source} that {destination} accepts: {alter} --add-config {}=VALUE",
-                mismatch.key
-            )
-        };
-        format!(
-            "{topic} would have {mismatch}, so {destination} would delete records that {source} \
-             keeps. Allow the change on {destination}, or {alternative}"
         )
     }
 

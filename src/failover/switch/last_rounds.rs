@@ -4,8 +4,8 @@ use truemirror_domain::failover::switch::Event;
 use truemirror_domain::status::JobName;
 use truemirror_sync::jobs::RoundError;
 
-/// Returns the event of the first failure that holds up the switch: a retriable one, or one about
-/// ACLs. Each earlier failure is added to `warnings`.
+/// Returns the event of the first retriable failure. Each earlier failure is added to `warnings`.
+/// Whether missing ACLs block the switch depends on the applications: its last look decides that.
 pub(super) fn check_failures(
     failures: impl IntoIterator<Item = (JobName, RoundError)>,
     warnings: &mut Vec<String>,
@@ -21,11 +21,6 @@ pub(super) fn check_failures(
         if is_retriable {
             return Err(Event::Waiting(message));
         }
-        if job == JobName::Acls {
-            return Err(Event::Obstacle(format!(
-                "{message}; or exclude these ACLs in [mirror.acls]"
-            )));
-        }
         warnings.push(message);
     }
     Ok(())
@@ -36,11 +31,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_acls_that_cannot_be_copied_end_a_switch() {
+    fn a_switch_waits_for_a_retriable_failure_and_warns_of_any_other() {
         let why = || "why".to_owned();
         let cases = [
-            (JobName::Acls, RoundError::Failed(why()), "gives up"),
-            (JobName::Acls, RoundError::Said(why()), "gives up"),
+            (JobName::Acls, RoundError::Failed(why()), "warns"),
+            (JobName::Acls, RoundError::Said(why()), "warns"),
             (JobName::Acls, RoundError::Passing(why()), "waits"),
             (JobName::Quotas, RoundError::Unreached(why()), "waits"),
             (JobName::Quotas, RoundError::Failed(why()), "warns"),
@@ -52,7 +47,6 @@ mod tests {
             let outcome = match (checked, warnings.len()) {
                 (Ok(()), 1) => "warns",
                 (Err(Event::Waiting(_)), 0) => "waits",
-                (Err(Event::Obstacle(_)), 0) => "gives up",
                 other => panic!("{other:?}"),
             };
             assert_eq!(outcome, expected, "{job:?} {error:?}");

@@ -15,6 +15,8 @@ use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
+use truemirror_domain::status::JobName;
+use truemirror_readiness::Measured;
 use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::context::Switcher;
@@ -267,12 +269,16 @@ impl<'s> SwitchRun<'s> {
         self.last_warnings = Vec::from_iter(share_group_warning);
         self.last_warnings.extend(fence_warning.flatten());
 
+        let measured = Measured {
+            has_failed_acl_sync: failed_jobs.contains_key(&JobName::Acls),
+            ..Measured::default()
+        };
         let jobs = check_failures(failed_jobs, &mut self.last_warnings);
         if let Err(event) = jobs.and(transactions).and(commits) {
             return event;
         }
 
-        if let Err(event) = switcher.check_groups(topics).await {
+        if let Err(event) = switcher.look_before_stop(topics, &measured).await {
             return event;
         }
 

@@ -92,11 +92,26 @@ fn request_of_kind(rule: &AclRule) -> DescribeAclsRequest {
         .with_permission_type(rule.permission.number())
 }
 
-/// True if the cluster says that it has no authorizer.
-pub async fn has_no_authorizer(connection: &Connection, timeout: Duration) -> bool {
+/// Whether a cluster manages access with ACLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AclSupport {
+    /// The cluster has an authorizer, or does not say that it has none.
+    Acls,
+    NoAuthorizer,
+    /// The brokers do not offer the ACL requests. Their operator may restrict access in other ways.
+    NoApi,
+}
+
+pub async fn acl_support(connection: &Connection, timeout: Duration) -> AclSupport {
     let probe_rule = probe(&probe_group(0));
-    let rules = describe_acls_like(connection, &probe_rule, false, timeout).await;
-    rules.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+    match describe_acls_like(connection, &probe_rule, false, timeout).await {
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+            AclSupport::NoAuthorizer
+        }
+        Err(error) if error.is_unsupported() => AclSupport::NoApi,
+        _ if connection.version_of::<CreateAclsRequest>().is_err() => AclSupport::NoApi,
+        _ => AclSupport::Acls,
+    }
 }
 
 async fn describe(

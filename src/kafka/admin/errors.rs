@@ -60,6 +60,18 @@ pub enum AdminError {
 }
 
 impl AdminError {
+    /// True if the broker does not offer the API.
+    #[doc(hidden)]
+    pub const fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Request(RequestError::UnsupportedVersion(_)))
+    }
+
+    /// True if the broker rejects a config or another part of the request, for example by a policy.
+    #[doc(hidden)]
+    pub fn blames_a_config(&self) -> bool {
+        self.code().is_some_and(ErrorCode::blames_a_config)
+    }
+
     /// The broker's error code, if it answered with one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {

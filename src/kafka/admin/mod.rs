@@ -4,8 +4,12 @@
 pub mod acls;
 pub mod broker_settings;
 mod configs;
+pub mod default_access;
 mod errors;
 pub mod log_sizes;
+pub mod markers;
+pub mod negotiation;
+pub mod new_topics;
 pub mod permissions;
 pub mod quotas;
 pub mod replication;

@@ -41,6 +41,19 @@ pub const ALTER_CONFIGS: Operation = Operation::new("AlterConfigs", 11);
 /// The operations that a mirror needs on a topic of its source.
 pub const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
 
+/// The operations that a mirror needs on a topic of its destination. DeleteRecords needs `Delete`,
+/// and CreatePartitions needs `Alter`.
+pub const COPY: &[Operation] = &[
+    CREATE,
+    WRITE,
+    READ,
+    DELETE,
+    DESCRIBE,
+    ALTER,
+    ALTER_CONFIGS,
+    DESCRIBE_CONFIGS,
+];
+
 /// What a broker sends in place of the allowed operations if it does not show them.
 const NOT_SHOWN: i32 = i32::MIN;
 
@@ -116,6 +129,10 @@ fn metadata_request(topics: &[Arc<str>]) -> MetadataRequest {
     MetadataRequest::default()
         .with_topics(Some(topics.iter().map(named).collect()))
         .with_allow_auto_topic_creation(false)
+}
+
+pub fn operation_names(operations: &[Operation]) -> Vec<&'static str> {
+    operations.iter().map(|operation| operation.name).collect()
 }
 
 /// The names of the operations of `needed` that `allowed` lacks.

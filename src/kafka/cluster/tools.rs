@@ -34,7 +34,7 @@ pub struct Tools {
 /// Who gets the right that a command grants: one principal at one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grantee {
-    server: String,
+    server: Box<str>,
     /// `None` if only the brokers know it.
     principal: Option<String>,
 }
@@ -108,7 +108,7 @@ impl Tools {
     /// Who gets the rights of [`Self::grant`]. `None` with IAM, where no command grants a right.
     pub fn grantee(&self) -> Option<Grantee> {
         (!self.has_iam()).then(|| Grantee {
-            server: self.server.clone(),
+            server: self.server.as_str().into(),
             principal: self.own_principal(),
         })
     }

@@ -9,5 +9,6 @@ pub mod log;
 pub mod read_error;
 pub mod reader;
 pub mod replica;
+pub mod scan;
 pub mod tail;
 pub mod transactional;

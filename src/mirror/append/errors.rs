@@ -63,7 +63,7 @@ pub(crate) fn failed(
             if ErrorCode(*code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
         {
             let tools = cx.parts.destination.tools();
-            let command = tools.grant(&["ClusterAction"], &["--cluster"]);
+            let command = tools.grant(&["Alter"], &["--cluster"]);
             (
                 "fill",
                 Reason::new(Code::ControlRecordsDenied, format!("{reason}: {command}")),

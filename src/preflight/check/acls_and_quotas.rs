@@ -1,68 +1,135 @@
 //! Checks that truemirror can copy ACLs and client quotas, if a mirror is configured to. Must not
 //! change them.
 
+use std::collections::BTreeSet;
+
 use truemirror_config::Mirror;
-use truemirror_domain::side::Side;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_kafka::admin::default_access::{DefaultAccess, first_acl_advice};
 
-use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
+use super::grants::When;
+use super::missing_permissions::on_cluster;
 use super::report::CheckReport;
-use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
+use crate::survey::acls::{FirstAcls, plan_acls};
+use crate::survey::{Connected, MirrorClusters, SurveyError};
 
-/// ACLs or quotas.
+/// Keeps a command below the size that a shell accepts.
+const NAMES_IN_COMMAND: usize = 500;
+
+/// ACLs or quotas. Neither is needed to mirror a topic, so their rows are at most warnings.
 struct Kind {
     check: &'static str,
-    /// The right that changes need at the destination.
-    right: Operation,
-    /// The change that needs this right.
+    work: When,
+    /// The change that needs a permission on the destination.
     change: &'static str,
     /// Why a cluster cannot have any.
     unsupported: &'static str,
-    /// The remedy for this.
-    remedy: &'static str,
+    /// How an operator of the cluster makes it support them.
+    upgrade: &'static str,
+    turn_off: &'static str,
 }
 
 const ACLS: Kind = Kind {
     check: "acls",
-    right: ALTER,
+    work: When::Acls,
     change: "create ACLs",
     unsupported: "the cluster has no authorizer, so ACLs are not synced",
-    remedy: "set authorizer.class.name on its brokers, or clear mirror.acls.include",
+    upgrade: "set authorizer.class.name on its brokers",
+    turn_off: "turn the ACL sync off by removing mirror.acls.include",
 };
 
 const QUOTAS: Kind = Kind {
     check: "quotas",
-    right: ALTER_CONFIGS,
+    work: When::Quotas,
     change: "set quotas",
     unsupported: "older than Kafka 2.6, so quotas are not synced",
-    remedy: "upgrade its brokers, or set mirror.quotas.sync = false",
+    upgrade: "upgrade its brokers",
+    turn_off: "set mirror.quotas.sync = false",
 };
 
-/// Checks that truemirror can read the ACLs of the source and change those of the destination.
-pub(super) async fn acls(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+/// Checks that truemirror can read the ACLs of the source, and create them on the destination
+/// without locking anybody out. True if the sync would fail to copy ACLs.
+pub(super) async fn acls(
+    clusters: &MirrorClusters<'_>,
+    pairing: Option<&Pairing>,
+    report: &mut CheckReport,
+) -> bool {
     let mirror = clusters.mirror;
-    let source = clusters.source;
-    let destination = clusters.destination;
     if mirror.acls.filter.is_empty() {
-        return;
+        return false;
     }
 
-    let at_source = source.acls().await.map(|rules| {
-        let rules = rules?;
-        let matching = rules
-            .iter()
-            .filter(|rule| mirror.acls.filter.matches(rule))
-            .count();
-        let total = rules.len();
-        Some(format!(
-            "{matching} of {total} ACLs match mirror.acls.include"
-        ))
+    let (source, destination) = tokio::join!(clusters.source.acls(), clusters.destination.acls());
+    let count = |rules: &BTreeSet<AclRule>| {
+        let matching = rules.iter().filter(|rule| mirror.acls.filter.matches(rule));
+        format!(
+            "{} of {} ACLs match mirror.acls.include",
+            matching.count(),
+            rules.len()
+        )
+    };
+    let at_source = source.as_ref().map(|rules| rules.as_ref().map(count));
+    let at_destination = destination.as_ref().map(|rules| {
+        rules
+            .as_ref()
+            .map(|_| "truemirror can change ACLs".to_owned())
     });
-    let at_destination = destination.acls().await;
-    let at_destination =
-        at_destination.map(|rules| rules.map(|_| "truemirror can change ACLs".to_owned()));
 
-    ACLS.row(mirror, source, at_source, report).await;
-    ACLS.row(mirror, destination, at_destination, report).await;
+    ACLS.row(mirror, clusters.source, at_source, report).await;
+    let may_create = ACLS
+        .row(mirror, clusters.destination, at_destination, report)
+        .await;
+
+    let (Ok(Some(source)), Ok(Some(destination))) = (source, destination) else {
+        return false;
+    };
+    if !may_create {
+        return true;
+    }
+
+    let rules = BySide {
+        source,
+        destination,
+    };
+    let Some(first) = plan_acls(clusters, pairing, &rules).await.first else {
+        return false;
+    };
+    warn_of_lockout(clusters, &first, report);
+    first.access == DefaultAccess::Open
+}
+
+fn warn_of_lockout(clusters: &MirrorClusters<'_>, first: &FirstAcls, report: &mut CheckReport) {
+    let tools = &clusters.destination.tools;
+    let destination = tools.name();
+    let count = first.rules.len();
+    let advice = first_acl_advice(tools, &first.rules, NAMES_IN_COMMAND);
+
+    let doubt = format!(
+        "truemirror cannot read allow.everyone.if.no.acl.found on {destination}. If it is true, \
+         the first ACL of a resource locks out all other clients, and {count} of the synced ACLs \
+         would be the first"
+    );
+    let (found, remedy) = match first.access {
+        DefaultAccess::Closed => return,
+        DefaultAccess::Open => (
+            format!(
+                "{destination} allows everyone to use a resource without ACLs, so its first ACL \
+                 would lock out all other clients. truemirror holds back {count} of the ACLs"
+            ),
+            advice,
+        ),
+        DefaultAccess::OpenUnlessSuperuser => (
+            format!(
+                "{doubt}. truemirror holds them back then, unless its principal is a superuser"
+            ),
+            format!("if the setting is true, {advice}"),
+        ),
+        DefaultAccess::Unknown => (doubt, format!("if the setting is true, {advice}")),
+    };
+    let remedy = format!("{remedy}\nor {}", ACLS.turn_off);
+    report.warn(ACLS.check, &clusters.mirror.name, found, remedy);
 }
 
 /// Checks that truemirror can read the quotas of both clusters and change those of the destination.
@@ -75,8 +142,9 @@ pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckRepo
     }
 
     for (connected, more) in [(source, ""), (destination, ", truemirror can change them")] {
-        let found = connected.quotas().await.map(|quotas| {
-            let count = quotas?.len();
+        let quotas = connected.quotas().await;
+        let found = quotas.as_ref().map(|quotas| {
+            let count = quotas.as_ref()?.len();
             Some(format!("{count} users and clients have quotas{more}"))
         });
         QUOTAS.row(mirror, connected, found, report).await;
@@ -84,42 +152,52 @@ pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckRepo
 }
 
 impl Kind {
-    /// The row of one cluster. `found` is what it has, `None` if it cannot have any.
+    /// The row of one cluster. `found` is what it has, `None` if it cannot have any. True if the
+    /// row is no warning.
     async fn row(
         &self,
         mirror: &Mirror,
         connected: &Connected,
-        found: Result<Option<String>, SurveyError>,
+        found: Result<Option<String>, &SurveyError>,
         report: &mut CheckReport,
-    ) {
-        let check = self.check;
-        let label = &mirror.name;
+    ) -> bool {
         let name = connected.name();
-        let found = match found {
-            Ok(Some(found)) => format!("{name}: {found}"),
-            Ok(None) => {
-                let found = format!("{name}: {}", self.unsupported);
-                return report.warn(check, label, found, self.remedy);
-            }
-            Err(error) => return report.refused(check, label, connected, error),
+        let outcome = match found {
+            Ok(Some(found)) => self.check_permission(connected).await.map(|()| found),
+            Ok(None) => Err(SurveyError::new(self.unsupported, self.upgrade)),
+            Err(error) => Err(error.clone()),
         };
 
-        if connected.cluster.side() == Side::Destination {
-            match connected.rights().await {
-                Ok(rights) if lacks(rights, self.right) => {
-                    let right = self.right.name;
-                    let found = format!(
-                        "{name}: {right} on the cluster is missing, so truemirror cannot {}",
-                        self.change
-                    );
-                    let remedy = Remedy::grant(&connected.tools, &[right], &["--cluster"]);
-                    return report.fail(check, label, found, remedy);
-                }
-                Ok(_) => {}
-                Err(error) => return report.refused(check, label, connected, error),
+        match outcome {
+            Ok(found) => {
+                report.ok(self.check, &mirror.name, format!("{name}: {found}"));
+                true
+            }
+            Err(error) => {
+                let found = format!("{name}: {}", error.found);
+                report.warn(
+                    self.check,
+                    &mirror.name,
+                    found,
+                    error.remedy.or(self.turn_off),
+                );
+                false
             }
         }
+    }
 
-        report.ok(check, label, found);
+    async fn check_permission(&self, connected: &Connected) -> Result<(), SurveyError> {
+        if connected.cluster.side() == Side::Source {
+            return Ok(());
+        }
+
+        let Some(missing) = on_cluster(connected, self.work).await? else {
+            return Ok(());
+        };
+        let found = format!(
+            "{} on the cluster is missing, so truemirror cannot {}",
+            missing.operations, self.change
+        );
+        Err(SurveyError::new(found, missing.grant))
     }
 }

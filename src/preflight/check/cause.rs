@@ -35,6 +35,10 @@ pub(super) enum RowCause {
     CopyInRing,
     /// The source keeps a topic in tiered storage.
     TieredStorage,
+    /// The destination does not accept the source's value of this setting.
+    Lowered(Arc<str>),
+    /// The destination rejects this config at the end of a switch.
+    NotRestored(Arc<str>),
     /// The destination cannot have the partitions of a topic.
     UnfitPartitions,
     /// The mirror may not begin with a topic.

@@ -79,7 +79,7 @@ const DESTINATION_NEEDS: &[Need] = &[
     need::<FetchRequest>(),
     need::<ListOffsetsRequest>(),
     need::<DescribeProducersRequest>(),
-    need::<WriteTxnMarkersRequest>(),
+    optional::<WriteTxnMarkersRequest>("truemirror cannot write control records"),
     need::<DeleteRecordsRequest>(),
     need::<CreateTopicsRequest>(),
     need::<CreatePartitionsRequest>(),

@@ -9,7 +9,7 @@ use truemirror_config::Scope;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::topics::desired::Values;
-use truemirror_kafka::admin::{Refusal, describe_groups};
+use truemirror_kafka::admin::Refusal;
 use truemirror_kafka::consumer_groups::configs::{
     GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
 };
@@ -20,7 +20,8 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::cause::RowCause;
 use super::grants::{Kind, Rights};
-use super::permissions::{DESCRIBE, READ, lacks, missing};
+use super::missing_permissions;
+use super::permissions::{DESCRIBE, missing};
 use super::report::{CheckReport, some};
 use crate::survey::{Connected, MirrorClusters, Remedy};
 
@@ -39,9 +40,8 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckRepor
 
     let groups = matching_groups(clusters, report).await;
     check_visible(clusters, &groups, report).await;
-    if !groups.is_empty() {
-        check_commit_right(label, &groups, clusters.destination, report).await;
-    }
+    let some_groups = groups.get(..CHECKED_GROUPS).unwrap_or(&groups);
+    missing_permissions::groups(clusters, some_groups, report).await;
 
     if let Err(error) = configs(clusters, report).await {
         let remedy = "check again; if the error persists, see the broker's log";
@@ -199,7 +199,7 @@ async fn check_visible(
     let mut rights = Rights::default();
     rights.add(Kind::Group, &hidden, &[DESCRIBE]);
     let commands = rights.commands(&source.tools);
-    report.warn(
+    report.fail(
         CHECK,
         label,
         format!(
@@ -219,62 +219,4 @@ async fn unlisted_scopes(source: &Connected, scopes: Vec<Scope>) -> Vec<Scope> {
 
     let probed = hidden_scopes(&source.cluster, scopes.clone(), source.time_limit).await;
     probed.unwrap_or(scopes)
-}
-
-/// Checks at the coordinators of the groups whether truemirror may commit offsets.
-async fn check_commit_right(
-    label: &str,
-    groups: &[Arc<str>],
-    destination: &Connected,
-    report: &mut CheckReport,
-) {
-    const CHECK: &str = "group permissions";
-    let some_groups = groups.get(..CHECKED_GROUPS).unwrap_or(groups);
-    let describe = |connection| describe_groups(connection, some_groups, destination.time_limit);
-
-    let mut lacking: BTreeSet<Arc<str>> = BTreeSet::new();
-    for (broker, response) in destination.on_each_broker(describe).await {
-        let response = match response {
-            Ok(response) => response,
-            Err(error) => {
-                let found = format!(
-                    "broker {broker} of {}: {}",
-                    destination.name(),
-                    chain(&error)
-                );
-                let found = RowCause::GroupRequestFailed.observed(found);
-                report.fail(CHECK, label, found, destination.see_log());
-                continue;
-            }
-        };
-        let lacks = response
-            .into_iter()
-            .filter(|group| match ErrorCode(group.error_code) {
-                ErrorCode::GROUP_AUTHORIZATION_FAILED => true,
-                ErrorCode::NONE => lacks(group.authorized_operations, READ),
-                // This broker does not coordinate the group.
-                _ => false,
-            });
-        lacking.extend(lacks.map(|group| Arc::from(group.group_id.as_str())));
-    }
-
-    if lacking.is_empty() {
-        return report.ok(
-            CHECK,
-            label,
-            format!("Read for {}", counted(some_groups.len(), "group")),
-        );
-    }
-
-    let lacking: Vec<Arc<str>> = lacking.into_iter().collect();
-    let command = destination.tools.grant_each(&["Read"], "--group", &lacking);
-    report.fail(
-        CHECK,
-        label,
-        format!(
-            "Read is missing for {}: truemirror cannot sync their offsets",
-            some(&lacking)
-        ),
-        Remedy::with_grant(&destination.tools, command),
-    );
 }

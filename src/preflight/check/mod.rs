@@ -3,8 +3,10 @@
 
 mod account;
 mod acls_and_quotas;
+mod broker_limits;
 mod cause;
 mod clusters;
+mod configs;
 mod divergence;
 mod fill;
 mod grants;
@@ -13,6 +15,7 @@ mod groups;
 mod late_start;
 mod literals;
 mod memory;
+mod missing_permissions;
 mod moved_groups;
 mod named_files;
 mod next_step;
@@ -21,6 +24,7 @@ mod old_copies;
 mod ports;
 mod read_only;
 mod readiness;
+mod records;
 mod report;
 mod service_access;
 mod short;
@@ -42,6 +46,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
+use truemirror_readiness::Measured;
 
 use self::cause::{Observation, RowCause};
 use self::clusters::connect;
@@ -216,7 +221,7 @@ async fn check_destination(
 ) -> Option<ReadModel> {
     broker_configs(config, destination, report).await;
     state::topic(&config.state, destination, report).await;
-    state::markers(destination, report).await;
+    records::markers(config, destination, report).await;
     group::group(&config.group, destination, report).await;
 
     // The rows about the state topic say why it cannot be read.
@@ -288,6 +293,8 @@ async fn check_copy(
     let planned = plan_topics(clusters, pairing.as_deref(), taken).await;
 
     topics::check(clusters, &planned, report).await;
+    let batch_limits = Box::pin(configs::check(clusters, &planned, report)).await;
+    broker_limits::check(clusters, &planned, report).await;
     old_copies::check(clusters, report);
     for row in plan::unselected::rows(clusters) {
         let found = format!("{}: {}", row.name, row.remark);
@@ -296,12 +303,16 @@ async fn check_copy(
     }
 
     groups::check(clusters, report).await;
-    acls_and_quotas::acls(clusters, report).await;
+    let has_failed_acl_sync = acls_and_quotas::acls(clusters, pairing.as_deref(), report).await;
     acls_and_quotas::quotas(clusters, report).await;
     read_only::check(clusters, report).await;
     write_fence::check(clusters, &planned, report).await;
     divergence::check(clusters, &planned, report).await;
-    Box::pin(readiness::check(clusters, pairing, report)).await;
+    let measured = Measured {
+        has_failed_acl_sync,
+        ..Measured::default()
+    };
+    Box::pin(readiness::check(clusters, pairing, &measured, report)).await;
 
     // With the wrong source, the mirror copies nothing, so its logs need no look.
     if plan::wrong_source_row(clusters).is_none() {
@@ -309,7 +320,16 @@ async fn check_copy(
         existing_topics(&existing, report);
         moved_groups::check(clusters, &existing.restarts.moved_groups, report);
         transactions::check(clusters, &survey::topics::to_be_copied(&planned), report).await;
-        fill::check(clusters, &planned, &existing.restarts.deleted, report).await;
+        let deleted = &existing.restarts.deleted;
+        fill::check(clusters, &planned, deleted, report).await;
+        Box::pin(records::check(
+            clusters,
+            &planned,
+            &batch_limits,
+            deleted,
+            report,
+        ))
+        .await;
     }
 }
 

@@ -11,9 +11,10 @@ use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of
 use truemirror_kafka::admin::acls::no_super_user;
 use truemirror_kafka::cluster::tools::quoted;
 
-use super::permissions::{ALTER, lacks};
+use super::grants::When;
+use super::missing_permissions::on_cluster;
 use super::report::{CheckReport, some};
-use crate::survey::{MirrorClusters, Remedy};
+use crate::survey::MirrorClusters;
 
 const CHECK: &str = "read_only";
 
@@ -43,17 +44,18 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckRepor
         Err(error) => return report.refused(CHECK, &mirror.name, destination, error),
     };
 
-    match destination.rights().await {
-        Ok(rights) if lacks(rights, ALTER) => report.fail(
+    match on_cluster(destination, When::Acls).await {
+        Ok(Some(missing)) => report.fail(
             CHECK,
             &mirror.name,
             format!(
-                "Alter on the cluster is missing on {}: truemirror cannot create or remove ACLs",
+                "{} on the cluster is missing on {}: truemirror cannot create or remove ACLs",
+                missing.operations,
                 destination.name()
             ),
-            Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
+            missing.grant,
         ),
-        Ok(_) => {}
+        Ok(None) => {}
         Err(error) => return report.refused(CHECK, &mirror.name, destination, error),
     }
 

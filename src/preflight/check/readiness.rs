@@ -15,7 +15,7 @@ use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Measured, Process, Severity};
 
 use super::cause::RowCause;
-use super::report::{CheckReport, CheckResult};
+use super::report::{CheckReport, CheckResult, some};
 use crate::survey::{MirrorClusters, Remedy};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn check(
     clusters: &MirrorClusters<'_>,
     pairing: Option<Arc<Pairing>>,
+    measured: &Measured,
     report: &mut CheckReport,
 ) {
     let config = clusters.config;
@@ -64,9 +65,7 @@ pub(super) async fn check(
         clusters.upstream,
         pairing,
     );
-    let verdicts = inspector
-        .inspect(Depth::Findings, TIMEOUT, &Measured::default())
-        .await;
+    let verdicts = inspector.inspect(Depth::Findings, TIMEOUT, measured).await;
 
     for verdict in verdicts {
         // With one file, the other direction gets its own rows.
@@ -74,8 +73,17 @@ pub(super) async fn check(
             continue;
         }
 
-        for finding in verdict.findings {
-            let add_row = match row_result(&finding, mirror.pair.is_some(), is_new) {
+        for mut finding in verdict.findings {
+            let mut result = row_result(&finding, mirror.pair.is_some(), is_new);
+
+            // A job's own report can be outdated, but `check` has just found this failure itself.
+            let lacks_acls = finding.is(Code::SyncFailed) && !finding.topics.is_empty();
+            if lacks_acls && verdict.is_local && measured.has_failed_acl_sync {
+                finding.text += &format!(". This blocks the switch of {}", some(&finding.topics));
+                result = Some(CheckResult::Fail);
+            }
+
+            let add_row = match result {
                 Some(CheckResult::Fail) => CheckReport::fail,
                 Some(CheckResult::Warn | CheckResult::Ok) => CheckReport::warn,
                 None => continue,
@@ -88,9 +96,8 @@ pub(super) async fn check(
                 finding.grantee
             };
             let remedy = Remedy {
-                is_in_finding: false,
-                text: finding.remedy,
                 grantee,
+                ..finding.remedy.into()
             };
             add_row(report, "readiness", &verdict.mirror, finding.text, remedy);
         }

@@ -56,6 +56,8 @@ pub(super) struct Row {
     pub(super) is_remedy_in_found: bool,
     /// Who gets a right, if the remedy grants one.
     pub(super) grantee: Option<Grantee>,
+    /// The end of `what_to_do` that is no grant.
+    pub(super) alternative: Option<&'static str>,
 }
 
 /// The rows that the checks have added, in their order.
@@ -149,6 +151,7 @@ impl CheckReport {
             what_to_do: remedy.text,
             is_remedy_in_found: remedy.is_in_finding,
             grantee: remedy.grantee,
+            alternative: remedy.alternative,
         });
     }
 }

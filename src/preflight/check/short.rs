@@ -1,5 +1,7 @@
 //! The default output of `check`: no passed checks, and each cause once. Must not change a result.
 
+use std::collections::BTreeSet;
+
 use super::grants::Script;
 use super::report::{CheckResult, Row, some};
 use super::table::{Findings, summary};
@@ -94,6 +96,20 @@ impl<'r> Entry<'r> {
             .as_deref()
             .unwrap_or("run the commands below");
 
+        let mut lines = vec![format!("{user} is missing {}", script.missing.summary())];
+        let failures = rows.iter().filter(|row| row.result == CheckResult::Fail);
+        if let Some(topic) = failures.filter_map(|row| row.subject.as_deref()).min() {
+            lines.push(format!("this blocks topics such as {topic}"));
+        }
+        lines.push(remedy.to_owned());
+
+        // Withholding a permission is an option only once all required ones are granted.
+        if !has_failed {
+            let alternatives = rows.iter().filter_map(|row| row.alternative);
+            let alternatives = BTreeSet::from_iter(alternatives).into_iter();
+            lines.extend(alternatives.map(|alternative| format!("or {alternative}")));
+        }
+
         Self {
             result: if has_failed {
                 CheckResult::Fail
@@ -102,10 +118,7 @@ impl<'r> Entry<'r> {
             },
             title: "permissions",
             places: vec![&script.cluster],
-            lines: vec![
-                format!("{user} is missing {}", script.missing.summary()),
-                remedy.to_owned(),
-            ],
+            lines,
         }
     }
 

@@ -1,27 +1,23 @@
-//! Checks the topics of one mirror on both clusters, and our rights on them. Must not create or
-//! change anything: a creation is only validated.
+//! Checks the topics of one mirror on both clusters. Must not create or change anything: a creation
+//! is only validated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::{Mirror, Scope};
-use truemirror_domain::error_chain::chain;
-use truemirror_domain::topics::desired::{TopicAction, next_step};
 use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::admin::replication::replication_factor_of;
+use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
 use super::cause::{Observation, RowCause};
 use super::grants::{Kind, Rights};
-use super::permissions::{
-    ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ORIGINAL, Operation, READ, WRITE,
-    allowed, missing,
-};
+use super::missing_permissions;
+use super::permissions::ORIGINAL;
 use super::report::{CheckReport, some};
-use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
+use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
 
 /// Checks every topic that the mirror selects.
@@ -48,7 +44,7 @@ pub(super) async fn check(
     if names.is_empty() {
         return;
     }
-    check_permissions(clusters, &matched, planned, report).await;
+    missing_permissions::topics(clusters, &names, planned, report).await;
     super::tiering::check(clusters, planned, report).await;
 
     // The row about the replication factor stands for all topics that cannot be created.
@@ -345,118 +341,5 @@ fn check_replication(
         report.ok(CHECK, label, found);
     } else {
         report.ok(CHECK, label, format!("{factor} of {brokers} brokers"));
-    }
-}
-
-async fn check_permissions(
-    clusters: &MirrorClusters<'_>,
-    matched: &BTreeMap<Arc<str>, TopicMetadata>,
-    planned: &MirrorTopics,
-    report: &mut CheckReport,
-) {
-    let mirror = clusters.mirror;
-    let source = clusters.source;
-    let destination = clusters.destination;
-    let label = mirror.name.as_str();
-    let names: Vec<Arc<str>> = matched.keys().cloned().collect();
-    check_rights(
-        source,
-        "source permissions",
-        label,
-        &names,
-        ORIGINAL,
-        report,
-    )
-    .await;
-
-    let copy_of = |name: &Arc<str>| destination.listing.topics.get(name);
-    let (growing, settled): (Vec<_>, Vec<_>) = names
-        .into_iter()
-        .filter(|name| copy_of(name).is_some())
-        .partition(|name| {
-            let partitions = matched.get(name).map_or(0, count);
-            let step = next_step(partitions, copy_of(name).map(count));
-            matches!(step, TopicAction::Grow { .. })
-        });
-    // DELETE is for DeleteRecords: the destination's log start follows the source's.
-    let to_write = [
-        WRITE,
-        READ,
-        DELETE,
-        DESCRIBE,
-        ALTER_CONFIGS,
-        DESCRIBE_CONFIGS,
-    ];
-    let to_grow = [to_write.as_slice(), &[ALTER]].concat();
-    const CHECK: &str = "destination permissions";
-
-    for (topics, mut needed) in [(settled, to_write.to_vec()), (growing, to_grow)] {
-        let (fenced, unfenced): (Vec<_>, Vec<_>) = topics
-            .into_iter()
-            .partition(|name| planned.get(name).is_some_and(|topic| topic.has_write_fence));
-        check_rights(destination, CHECK, label, &unfenced, &needed, report).await;
-        // Behind a write fence a broker shows no Write, whatever is granted.
-        needed.retain(|operation| *operation != WRITE);
-        check_rights(destination, CHECK, label, &fenced, &needed, report).await;
-    }
-}
-
-/// Checks the `needed` rights on `topics`. Topics with the same missing rights share a row.
-async fn check_rights(
-    cluster: &Connected,
-    check: &str,
-    label: &str,
-    topics: &[Arc<str>],
-    needed: &[Operation],
-    report: &mut CheckReport,
-) {
-    if topics.is_empty() {
-        return;
-    }
-
-    let mut fail = |text| {
-        let found = RowCause::RightsUnknown.observed(text);
-        report.fail(check, label, found, cluster.see_log());
-    };
-    let connection = match cluster.cluster.any(Lane::Control).await {
-        Ok(connection) => connection,
-        Err(error) => return fail(chain(&error).to_string()),
-    };
-    let allowed = match allowed(&connection, topics, cluster.time_limit).await {
-        Ok(allowed) => allowed,
-        Err(error) => return fail(chain(&error).to_string()),
-    };
-
-    let mut lacking: BTreeMap<Vec<&str>, Vec<&Arc<str>>> = BTreeMap::new();
-    for topic in topics {
-        let lacks = allowed
-            .get(topic)
-            .map(|bits| missing(*bits, needed))
-            .filter(|lacks| !lacks.is_empty());
-        if let Some(lacks) = lacks {
-            lacking.entry(lacks).or_default().push(topic);
-        }
-    }
-
-    if lacking.is_empty() {
-        let names: Vec<&str> = needed.iter().map(|operation| operation.name).collect();
-        let found = format!("{}; topics: {}", names.join(", "), topics.len());
-        return report.ok(check, label, found);
-    }
-
-    for (operations, topics) in lacking {
-        let command = cluster.tools.grant_each(&operations, "--topic", &topics);
-        let found = format!(
-            "{} is missing for {} on {}",
-            operations.join(", "),
-            some(&topics),
-            cluster.name()
-        );
-        report.fail(
-            check,
-            label,
-            found,
-            Remedy::with_grant(&cluster.tools, command),
-        );
     }
 }

@@ -1,17 +1,39 @@
-//! Checks that a mirror can take over the write fence that a switch has left at its destination.
-//! Must not change an ACL.
+//! Checks that a mirror can fence its destination, and take over the write fence that a switch has
+//! left there. Must not change an ACL.
 
 use std::sync::Arc;
 
-use super::permissions::{ALTER, lacks};
+use super::grants::When;
+use super::missing_permissions::on_cluster;
 use super::report::{CheckReport, some};
+use crate::survey::MirrorClusters;
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "write fence";
 
-/// Adds a row if a topic has a fence.
 pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let destination = clusters.destination;
+    if clusters.mirror.policy.fence_standby
+        && let Ok(Some(missing)) = on_cluster(destination, When::Acls).await
+    {
+        let found = format!(
+            "{} on the cluster is missing, so truemirror cannot keep producers from writing to {}",
+            missing.operations,
+            destination.name()
+        );
+        let remedy = missing.grant.or("set mirror.policy.fence_standby = false");
+        report.warn(CHECK, &clusters.mirror.name, found, remedy);
+    }
+
+    check_hand_over(clusters, planned, report).await;
+}
+
+/// Adds a row if a topic has the fence of a switch.
+async fn check_hand_over(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
     report: &mut CheckReport,
@@ -33,16 +55,17 @@ pub(super) async fn check(
         some(&fenced)
     );
 
-    match destination.rights().await {
-        Ok(rights) if lacks(rights, ALTER) => report.fail(
+    match on_cluster(destination, When::Acls).await {
+        Ok(Some(missing)) => report.fail(
             CHECK,
             mirror,
             format!(
-                "{found}; taking over the fence requires Alter on the cluster, which is missing"
+                "{found}; taking over the fence requires {} on the cluster, which is missing",
+                missing.operations
             ),
-            Remedy::grant(&destination.tools, &["Alter"], &["--cluster"]),
+            missing.grant,
         ),
-        Ok(_) => report.ok(
+        Ok(None) => report.ok(
             CHECK,
             mirror,
             format!("{found}; truemirror run takes over the fence"),

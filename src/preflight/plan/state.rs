@@ -22,7 +22,8 @@ pub(super) async fn rows(state: &config::State, destination: &Connected) -> Vec<
     }
 
     match creation(state, destination).await {
-        Ok(new) => {
+        Ok(accepted) => {
+            let new = accepted.topic;
             let configs = new.configs.iter().map(|(key, value)| (key, value));
             let factor = Some(new.replication_factor);
             let mut rows = created(ALL, &new.name, new.partitions, factor, configs);

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::topics::cleaning::is_reserved;
-use truemirror_domain::topics::configs::{OwnValues, differences, to_be_held};
+use truemirror_domain::topics::configs::to_be_held;
 use truemirror_domain::topics::desired::{
-    HeldRule, SourceConfigs, TopicAction, Values, held_configs, is_copied, next_step,
+    HeldRule, MAX_MESSAGE_BYTES, SourceConfigs, TopicAction, Values, held_configs, next_step,
     restored_configs,
 };
 use truemirror_terminal::output::counted;
@@ -91,16 +90,30 @@ fn topic_rows(
             let mut in_force = creatable.configs.clone();
             in_force.extend(creation.configs.clone());
             let held = held_configs(&source.effective, &in_force);
-            let copied = creation.configs.iter().chain(&topic.tiering);
+            let copied = creation.configs.iter();
             let copied = copied.filter(|(key, _)| !held.contains_key(*key));
             let factor = creatable
                 .replication_factor
                 .or_else(|| Some(creation.replication_factor).filter(|factor| *factor > 0));
             let mut rows = created(mirror, name, creation.partitions, factor, copied);
 
-            let values = held
-                .iter()
-                .map(|(key, rule)| (Arc::clone(key), rule.value()));
+            rows.extend(topic.concessions.iter().map(|concession| {
+                Row::new(mirror, "config", name, Action::Leave).remark(format!(
+                    "the destination accepts the topic only with {concession}"
+                ))
+            }));
+
+            let values = held.iter().map(|(key, rule)| {
+                let created = creation.configs.get(key).or_else(|| {
+                    in_force
+                        .get(key)
+                        .filter(|_| &**key == MAX_MESSAGE_BYTES && !config_exclude(key))
+                });
+                (
+                    Arc::clone(key),
+                    created.map_or_else(|| rule.value(), Arc::clone),
+                )
+            });
             let none = SourceConfigs::default();
             let restored = restored(source, &held, config_exclude, &none);
             rows.extend(holds(mirror, name, &restored, &none.effective, values));
@@ -121,17 +134,7 @@ fn topic_rows(
             let in_force = &destination.effective;
             let held = held_configs(&source.effective, in_force);
             let missing = to_be_held(source, destination, known, config_exclude);
-            let copied = |key: &str| is_copied(key, config_exclude) && !is_reserved(known, key);
-            let of_source = shown(&source.own);
-            let here = shown(&destination.own);
-            let mut differ = differences(&of_source, &here, &held, copied);
-            differ.extend(
-                topic
-                    .tiering
-                    .clone()
-                    .into_iter()
-                    .map(|(key, value)| (key, Some(value))),
-            );
+            let differ = topic.config_changes(config_exclude);
             rows.extend(differ.into_iter().map(|(key, value)| {
                 let row = Row::new(mirror, "config", format!("{name} {key}"), Action::Set);
                 row.config_change(destination.own.get(&key), value.as_deref())
@@ -171,12 +174,6 @@ pub(super) fn created<'c>(
         Row::new(mirror, "config", format!("{name} {key}"), Action::Set).to(&**value)
     });
     [topic].into_iter().chain(configs).collect()
-}
-
-fn shown(own: &Values) -> OwnValues {
-    own.iter()
-        .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))))
-        .collect()
 }
 
 /// The values that `stop` sets back for held configs.
@@ -261,6 +258,8 @@ mod tests {
             partitions: 3,
             has_write_fence: false,
             tiering: Values::new(),
+            concessions: Vec::new(),
+            restoration: None,
             plan: TopicPlan::Create {
                 creation: creation(3, &source, policy),
                 source: source.clone(),
@@ -303,6 +302,8 @@ mod tests {
             partitions: 3,
             has_write_fence: false,
             tiering: Values::new(),
+            concessions: Vec::new(),
+            restoration: None,
             plan: TopicPlan::Keep {
                 partitions,
                 source: source(),
@@ -339,6 +340,8 @@ mod tests {
             partitions: 3,
             has_write_fence: false,
             tiering: Values::new(),
+            concessions: Vec::new(),
+            restoration: None,
             plan: TopicPlan::Taken {
                 by: crate::survey::topics::TakenBy::OtherPrefix,
                 reason: "mirror a has it".to_owned(),

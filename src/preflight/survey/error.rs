@@ -74,6 +74,8 @@ pub(crate) struct Remedy {
     pub(crate) grantee: Option<Grantee>,
     /// The finding names the remedy, and `text` only points to it.
     pub(crate) is_in_finding: bool,
+    /// What a tenant can do who does not get the grant of `text`.
+    pub(crate) alternative: Option<&'static str>,
 }
 
 impl Remedy {
@@ -95,7 +97,18 @@ impl Remedy {
         Self {
             text,
             grantee: tools.grantee(),
-            is_in_finding: false,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn or(self, alternative: &'static str) -> Self {
+        if self.is_empty() {
+            return alternative.into();
+        }
+        Self {
+            text: format!("{}; or {alternative}", self.text),
+            alternative: Some(alternative),
+            ..self
         }
     }
 
@@ -108,8 +121,7 @@ impl<T: Into<String>> From<T> for Remedy {
     fn from(text: T) -> Self {
         Self {
             text: text.into(),
-            grantee: None,
-            is_in_finding: false,
+            ..Self::default()
         }
     }
 }

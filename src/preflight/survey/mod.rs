@@ -1,11 +1,14 @@
 //! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster,
 //! nor print: each command shows what it needs.
 
+pub(crate) mod acls;
 pub mod cost;
 mod defaults;
 pub mod distance;
 mod error;
+mod restoration;
 pub(crate) mod samples;
+pub(crate) mod searches;
 pub mod state;
 mod stretches;
 pub(crate) mod topics;
@@ -23,8 +26,9 @@ use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::BrokerId;
-use truemirror_inventory::{Endpoint, Listed};
+use truemirror_inventory::{ClusterReader, Endpoint, Listed};
 use truemirror_kafka::admin::acls::describe_acls;
+use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator};
 use truemirror_kafka::admin::quotas::describe_quotas;
 use truemirror_kafka::admin::{AdminError, describe_cluster};
 use truemirror_kafka::cluster::tools::Tools;
@@ -46,6 +50,7 @@ pub struct Connected {
     pub(crate) silent: Vec<(BrokerId, ConnectError)>,
     /// For printed commands.
     pub(crate) tools: Tools,
+    known_batch_limit: KnownBatchLimit,
 }
 
 impl Deref for Connected {
@@ -93,6 +98,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
 
         Ok(Connected {
             tools: cluster.tools(),
+            known_batch_limit: KnownBatchLimit::default(),
             inventory,
             brokers,
             silent,
@@ -106,11 +112,19 @@ impl Connected {
         format!("check the broker's log on {}", self.name())
     }
 
-    /// The remedy if a policy of the cluster refuses to create a topic.
-    fn policy_remedy(&self) -> Remedy {
-        let name = self.name();
-        format!("change create.topic.policy.class.name on {name}, or create the topic manually")
-            .into()
+    pub(crate) fn reader(&self) -> ClusterReader<'_> {
+        ClusterReader {
+            cluster: &self.cluster,
+            time_limit: self.time_limit,
+        }
+    }
+
+    pub(crate) fn negotiator<'c>(&'c self, connection: &'c Connection) -> Negotiator<'c> {
+        Negotiator {
+            connection,
+            timeout: self.time_limit,
+            known_limit: &self.known_batch_limit,
+        }
     }
 
     /// Sends a request to all reachable brokers at once.
@@ -216,6 +230,14 @@ impl MirrorClusters<'_> {
     /// The topics of the source that the mirror selects.
     pub fn selected(&self) -> Vec<(&Arc<str>, &TopicMetadata)> {
         self.selector().selected(&self.source.listing)
+    }
+
+    /// The advice to leave these topics out of the mirror.
+    pub(crate) fn exclusion<'t>(&self, topics: impl IntoIterator<Item = &'t Arc<str>>) -> String {
+        let originals = topics.into_iter().map(|name| self.source.tools.topic(name));
+        let patterns = originals.map(|name| name.replace('.', "[.]"));
+        let list = self.mirror.topics.filter.exclude.list_with(patterns);
+        format!("set mirror.topics.exclude = {list}")
     }
 
     /// An obstacle to a deletion or a cut, with the command that removes it.

@@ -7,9 +7,11 @@ use truemirror_config as config;
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::Seen;
-use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
+use truemirror_domain::state_topic::values::unfit_configs;
 use truemirror_host::boxed;
-use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
+use truemirror_kafka::admin::negotiation::{AcceptedTopic, WantedTopic};
+use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
+use truemirror_kafka::admin::{Configs, describe_configs};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, Remedy, SurveyError};
@@ -91,25 +93,19 @@ pub(crate) async fn errors(
 pub(crate) async fn creation(
     state: &config::State,
     destination: &Connected,
-) -> Result<NewTopic, SurveyError> {
+) -> Result<AcceptedTopic, SurveyError> {
     let name = state.topic.as_str();
-    let new = NewTopic {
-        name: name.into(),
-        partitions: state.partitions,
-        replication_factor: new_replicas(
-            state.replication_factor,
-            destination.listing.brokers.len(),
-        ),
-        configs: new_configs(),
-    };
+    let brokers = destination.listing.brokers.len();
+    let wanted =
+        WantedTopic::state_topic(name, state.partitions, state.replication_factor, brokers);
 
     let connection = destination.controller().await?;
-    let Err(error) = create_topic(&connection, &new, true, destination.time_limit).await else {
-        return Ok(new);
+    let error = match destination.negotiator(&connection).new_topic(&wanted).await {
+        Ok(accepted) => return Ok(accepted),
+        Err(error) => error,
     };
-
     if destination.has_just_created(name, &error).await {
-        return Ok(new);
+        return Ok(wanted.into());
     }
 
     let grant =
@@ -125,7 +121,14 @@ pub(crate) async fn creation(
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             (found, grant(&needed))
         }
-        Some(ErrorCode::POLICY_VIOLATION) => (found, destination.policy_remedy()),
+        Some(ErrorCode::POLICY_VIOLATION) => {
+            let remedy = format!(
+                "{POLICY_ADVICE}, or create the topic yourself with {} partitions and \
+                 cleanup.policy=compact",
+                state.partitions
+            );
+            (found, remedy.into())
+        }
         _ => (found, destination.see_log().into()),
     };
     Err(SurveyError::new(found, remedy))

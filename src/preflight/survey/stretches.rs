@@ -70,17 +70,29 @@ pub(super) struct Stretches {
 
 type EndsOf = HashMap<TopicPartition, Result<Ends, EndsError>>;
 
-/// Reads the ends of all partitions of `topics`, and samples of their records. The copies of
-/// `deleted` topics begin again.
-pub(super) async fn read(
+/// The part of a source log that a mirror has still to pass.
+pub(super) struct UncopiedLog {
+    pub(super) name: TopicPartition,
+    /// The prefix or the gap before the source's log start offset.
+    pub(super) skipped: Option<Part>,
+    pub(super) range: Range<i64>,
+}
+
+pub(super) struct UncopiedLogs {
+    pub(super) logs: Vec<UncopiedLog>,
+    /// See [`Stretches::unreadable`].
+    pub(super) unreadable: Option<SurveyError>,
+}
+
+/// Reads the ends of all partitions of `topics`. The copies of `deleted` topics begin again.
+pub(super) async fn uncopied_logs(
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
-) -> Stretches {
+) -> UncopiedLogs {
     let originals = partitions(clusters.source, topics);
     let mut copied = partitions(clusters.destination, topics);
     copied.retain(|name| !deleted.contains(&name.topic));
-
     let options = VerifyOptions {
         request_timeout: clusters.source.time_limit,
         patience: Duration::ZERO,
@@ -89,24 +101,45 @@ pub(super) async fn read(
     let sources = read_ends(&clusters.source.cluster, &originals, &options).await;
     let copies = read_ends(&clusters.destination.cluster, &copied, &options).await;
 
-    let mut parts: BTreeMap<Arc<str>, Vec<Part>> = BTreeMap::new();
-    let mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>> = BTreeMap::new();
-    for name in &originals {
-        let (source, end) = match (sources.get(name), copies.get(name)) {
+    let logs = originals.into_iter().filter_map(|name| {
+        let (source, end) = match (sources.get(&name), copies.get(&name)) {
             (Some(Ok(source)), Some(Ok(copy))) => (source, copy.high_watermark),
             (Some(Ok(source)), None) => (source, 0),
-            _ => continue,
+            _ => return None,
         };
+        Some(UncopiedLog {
+            skipped: (end < source.log_start)
+                .then(|| up_to_log_start(clusters, &name, source, end)),
+            range: end.max(source.log_start)..source.last_stable,
+            name,
+        })
+    });
+    UncopiedLogs {
+        logs: logs.collect(),
+        unreadable: unreadable(clusters, &sources, &copies),
+    }
+}
 
-        if end < source.log_start {
-            let of_topic = parts.entry(Arc::clone(&name.topic)).or_default();
-            of_topic.push(up_to_log_start(clusters, name, source, end));
+/// Reads the [`uncopied_logs`], and samples of their records.
+pub(super) async fn read(
+    clusters: &MirrorClusters<'_>,
+    topics: &[Arc<str>],
+    deleted: &BTreeSet<Arc<str>>,
+) -> Stretches {
+    let UncopiedLogs { logs, unreadable } = uncopied_logs(clusters, topics, deleted).await;
+
+    let mut parts: BTreeMap<Arc<str>, Vec<Part>> = BTreeMap::new();
+    let mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>> = BTreeMap::new();
+    for log in logs {
+        if let Some(part) = log.skipped {
+            parts
+                .entry(Arc::clone(&log.name.topic))
+                .or_default()
+                .push(part);
         }
-
-        let range = end.max(source.log_start)..source.last_stable;
-        if !range.is_empty() {
-            let of_topic = ranges.entry(Arc::clone(&name.topic)).or_default();
-            of_topic.push((name.partition, range));
+        if !log.range.is_empty() {
+            let of_topic = ranges.entry(log.name.topic).or_default();
+            of_topic.push((log.name.partition, log.range));
         }
     }
 
@@ -163,7 +196,7 @@ pub(super) async fn read(
     });
     Stretches {
         topics: topics.collect(),
-        unreadable: unreadable(clusters, &sources, &copies),
+        unreadable,
         unsampled,
     }
 }

@@ -15,30 +15,35 @@ use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::{Standing, Tenure, TopicClaims, TopicObstacle};
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::topics::desired::Values;
+use truemirror_domain::topics::cleaning::is_reserved;
+use truemirror_domain::topics::configs::{OwnValues, differences};
 use truemirror_domain::topics::desired::{
-    ConfigChange, Creation, Policy, SourceConfigs, TopicAction, creation, next_step,
+    ConfigChange, Creation, SourceConfigs, TopicAction, Values, held_configs, is_copied, next_step,
 };
 use truemirror_domain::topics::replication::Replication;
+use truemirror_domain::topics::restoration::Restoration;
 use truemirror_domain::topics::tiering::is_tiered;
+use truemirror_kafka::admin::negotiation::Concession;
+use truemirror_kafka::admin::new_topics::{NewCopy, POLICY_ADVICE};
+use truemirror_kafka::admin::permissions::{COPY, operation_names};
 use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{
-    AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
-    with_defaults_of,
+    AdminError, Configs, Creatable, describe_configs, effective, topic_configs, with_defaults_of,
 };
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::defaults::destination_defaults;
+use super::restoration::{CopyConfigs, configs_of_new};
 use super::{Connected, MirrorClusters, Remedy, SurveyError};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
 
 /// Creations that are validated at the same time.
-const VALIDATED_AT_ONCE: usize = 4;
+pub(crate) const VALIDATED_AT_ONCE: usize = 4;
 
 /// One topic of the mirror.
 #[derive(Debug)]
@@ -50,6 +55,10 @@ pub(crate) struct Topic {
     pub(crate) has_write_fence: bool,
     /// The configs of tiered storage that `run` sets on the copy.
     pub(crate) tiering: Values,
+    /// What the new copy gives up, because the destination rejects it.
+    pub(crate) concessions: Vec<Concession>,
+    /// The config changes of a switch, if the topic is mirrored.
+    pub(crate) restoration: Option<Restoration>,
 }
 
 /// The plan for a topic.
@@ -93,25 +102,57 @@ pub(crate) enum TakenBy {
 }
 
 impl Topic {
-    fn new(partitions: i32, plan: TopicPlan) -> Self {
+    pub(crate) fn new(partitions: i32, plan: TopicPlan) -> Self {
         Self {
             partitions,
             plan,
             has_write_fence: false,
             tiering: Values::new(),
+            concessions: Vec::new(),
+            restoration: None,
         }
     }
 
     /// True if the copy is tiered, or if `run` makes it so.
     pub(crate) fn has_tiered_copy(&self) -> bool {
-        is_tiered(&self.tiering)
-            || matches!(&self.plan, TopicPlan::Keep { destination, .. } if is_tiered(&destination.effective))
+        match &self.plan {
+            TopicPlan::Create { creation, .. } => is_tiered(&creation.configs),
+            TopicPlan::Keep { destination, .. } => {
+                is_tiered(&self.tiering) || is_tiered(&destination.effective)
+            }
+            _ => false,
+        }
+    }
+
+    /// The configs that the sync would change on an existing copy, apart from its overrides.
+    pub(crate) fn config_changes(&self, is_excluded: &dyn Fn(&str) -> bool) -> Vec<ConfigChange> {
+        let TopicPlan::Keep {
+            source,
+            destination,
+            known,
+            ..
+        } = &self.plan
+        else {
+            return Vec::new();
+        };
+
+        let held = held_configs(&source.effective, &destination.effective);
+        let copied = |key: &str| is_copied(key, is_excluded) && !is_reserved(known, key);
+        let mut changes = differences(&shown(&source.own), &shown(&destination.own), &held, copied);
+        changes.extend(shown(&self.tiering));
+        changes
     }
 
     /// True if `run` would mirror the topic, and commit group offsets for it.
     pub(crate) fn is_mirrored(&self) -> bool {
         matches!(self.plan, TopicPlan::Create { .. } | TopicPlan::Keep { .. })
     }
+}
+
+fn shown(own: &Values) -> OwnValues {
+    own.iter()
+        .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))))
+        .collect()
 }
 
 pub(crate) type MirrorTopics = BTreeMap<Arc<str>, Topic>;
@@ -260,13 +301,18 @@ pub(crate) async fn plan_topics(
         }
     }
 
+    let storage = TieredStorage::of(&clusters.destination.cluster);
     let created = stream::iter(missing)
         .map(|(name, partitions)| {
             let source = &source;
             let defaults = &defaults;
+            let storage = &storage;
             async move {
-                let plan = create(clusters, &name, partitions, source, defaults).await;
-                (name, Topic::new(partitions, plan))
+                let topic = create(clusters, &name, partitions, source, defaults, storage).await;
+                (
+                    name,
+                    topic.unwrap_or_else(|plan| Topic::new(partitions, plan)),
+                )
             }
         })
         .buffer_unordered(VALIDATED_AT_ONCE);
@@ -277,24 +323,40 @@ pub(crate) async fn plan_topics(
         here: clusters.states,
         there,
     };
-    let storage = TieredStorage::of(&clusters.destination.cluster);
+    let exclude = &clusters.mirror.topics.config_exclude;
     for (name, topic) in &mut topics {
         topic.has_write_fence = earlier.has_write_fence(name);
+        let Some(Ok(original)) = source.get(name) else {
+            continue;
+        };
 
-        let (source, copy) = match &topic.plan {
+        let (source, copy, known) = match &topic.plan {
             TopicPlan::Create {
-                source, creatable, ..
-            } => (source, &creatable.configs),
+                source,
+                creation,
+                creatable,
+            } => (source, configs_of_new(creation, creatable), &[][..]),
             TopicPlan::Keep {
                 source,
-                destination,
+                destination: copy,
+                known,
                 ..
-            } => (source, &destination.effective),
+            } => {
+                topic.tiering = storage
+                    .missing_configs(source, &copy.effective, exclude)
+                    .await;
+                let described = destination.remove(name).and_then(Result::ok);
+                (source, described.unwrap_or_default(), known.as_slice())
+            }
             _ => continue,
         };
-        topic.tiering = storage
-            .missing_configs(source, copy, &clusters.mirror.topics.config_exclude)
-            .await;
+        let facts = CopyConfigs {
+            source,
+            source_retention: original.retention(),
+            copy,
+            known,
+        };
+        topic.restoration = Some(facts.restoration(&defaults, exclude));
     }
     topics
 }
@@ -459,24 +521,18 @@ fn existing(
     }
 }
 
-/// The plan for a missing topic. The destination validates the creation.
+/// The plan for a missing topic. The destination validates the requests that `run` would send.
 async fn create(
     clusters: &MirrorClusters<'_>,
     name: &Arc<str>,
     partitions: i32,
     source: &Described<SourceTopic>,
     defaults: &Configs,
-) -> TopicPlan {
-    let source = match described(clusters.source, name, source) {
-        Ok(configs) => configs.configs(defaults),
-        Err(unknown) => return unknown,
-    };
-
+    storage: &TieredStorage,
+) -> Result<Topic, TopicPlan> {
+    let source = described(clusters.source, name, source)?.configs(defaults);
     let connected = clusters.destination;
-    let connection = match connected.controller().await {
-        Ok(connection) => connection,
-        Err(error) => return TopicPlan::Unknown(error),
-    };
+    let connection = connected.controller().await.map_err(TopicPlan::Unknown)?;
 
     let original = clusters.source.listing.topics.get(name);
     let replication = Replication {
@@ -487,43 +543,52 @@ async fn create(
     let replication_factor =
         choose_replication_factor(&connected.cluster, &connection, name, replication).await;
 
-    let exclude = |key: &str| clusters.mirror.topics.config_exclude.matches(key);
-    let policy = Policy {
-        config_exclude: &exclude,
+    let exclude = &clusters.mirror.topics.config_exclude;
+    let tiering = storage
+        .missing_configs(&source, &effective(defaults), exclude)
+        .await;
+    let wanted = NewCopy {
+        name,
+        partitions,
+        source: &source,
+        defaults,
+        is_excluded: &|key| exclude.matches(key),
         replication_factor,
-    };
-    let creation = creation(partitions, &source, policy);
-    let new = NewTopic {
-        name: Arc::clone(name),
-        partitions: creation.partitions,
-        replication_factor: creation.replication_factor,
-        configs: creation.configs.clone().into_iter().collect(),
+        fewest_replicas: replication.required(),
+        tiering,
+    }
+    .wanted();
+
+    let accepted = match connected.negotiator(&connection).new_topic(&wanted).await {
+        Ok(accepted) => accepted,
+        Err(error) if connected.has_just_created(name, &error).await => wanted.into(),
+        Err(error) => {
+            let remedy = creation_remedy(&error, clusters, name);
+            let refusal = SurveyError::new(chain(&error).to_string(), remedy);
+            return Err(TopicPlan::Uncreatable(
+                refusal.refused_by(Side::Destination, error.code()),
+            ));
+        }
     };
 
-    match creatable_topic(&connection, &new, connected.time_limit).await {
-        Ok(creatable) => TopicPlan::Create {
-            source,
-            creation,
-            creatable,
+    let plan = TopicPlan::Create {
+        source,
+        creation: Creation {
+            partitions,
+            replication_factor: accepted.topic.replication_factor,
+            configs: accepted.topic.configs.into_iter().collect(),
         },
-        Err(error) if connected.has_just_created(name, &error).await => TopicPlan::Create {
-            source,
-            creation,
-            creatable: Creatable {
-                replication_factor: None,
-                configs: BTreeMap::new(),
-            },
-        },
-        Err(error) => {
-            let remedy = creation_remedy(&error, connected, name);
-            let refusal = SurveyError::new(chain(&error).to_string(), remedy);
-            TopicPlan::Uncreatable(refusal.refused_by(Side::Destination, error.code()))
-        }
-    }
+        creatable: accepted.creatable,
+    };
+    Ok(Topic {
+        concessions: accepted.concessions,
+        ..Topic::new(partitions, plan)
+    })
 }
 
 /// The remedy if the destination refuses to create a topic.
-fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> Remedy {
+fn creation_remedy(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Arc<str>) -> Remedy {
+    let destination = clusters.destination;
     match error.code() {
         // A topic that exists, but was not listed, is hidden from us.
         Some(
@@ -531,23 +596,18 @@ fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> 
             | ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
         ) => {
-            let operations = [
-                "Create",
-                "Write",
-                "Read",
-                "Delete",
-                "Describe",
-                "Alter",
-                "AlterConfigs",
-                "DescribeConfigs",
-            ];
+            let operations = operation_names(COPY);
             Remedy::grant(&destination.tools, &operations, &["--topic", topic])
         }
-        Some(ErrorCode::INVALID_CONFIG) => "add the config to mirror.topics.config_exclude".into(),
         Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
             "start more brokers, or set mirror.topics.replication_factor".into()
         }
-        Some(ErrorCode::POLICY_VIOLATION) => destination.policy_remedy(),
+        Some(ErrorCode::POLICY_VIOLATION | ErrorCode::INVALID_CONFIG) => format!(
+            "{POLICY_ADVICE}, or create the topic yourself with the source's number of partitions, \
+             or {}",
+            clusters.exclusion([topic])
+        )
+        .into(),
         Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => {
             "choose another mirror.topics.prefix, or exclude the topic".into()
         }

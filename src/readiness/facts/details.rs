@@ -9,6 +9,7 @@ use truemirror_domain::access::authorizer::Settings;
 use truemirror_domain::failover::forecast::Uncopied;
 use truemirror_domain::seen::{Readings, Seen};
 use truemirror_domain::side::BySide;
+use truemirror_domain::topics::desired::Values;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::SourceOffsets;
 use truemirror_inventory::{Groups, TopicConfig};
@@ -32,6 +33,7 @@ pub(crate) struct Details {
     pub(crate) originals: Readings<TopicPartition, SourceOffsets>,
     pub(crate) configs: BySide<Readings<TopicConfig, i64>>,
     pub(crate) authorizers: BySide<Seen<Settings>>,
+    pub(crate) broker_configs: BySide<Seen<Values>>,
     pub(crate) rescue_topics: BySide<Readings<Arc<str>, RescuedRecords>>,
     /// Whether a client has written the first record beyond the source's end.
     pub(crate) foreign_writes: Readings<TopicPartition, bool>,
@@ -57,6 +59,10 @@ impl Details {
         originals: Readings::NOT_ASKED,
         configs: not_asked(),
         authorizers: BySide {
+            source: Seen::NOT_ASKED,
+            destination: Seen::NOT_ASKED,
+        },
+        broker_configs: BySide {
             source: Seen::NOT_ASKED,
             destination: Seen::NOT_ASKED,
         },

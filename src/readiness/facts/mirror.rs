@@ -27,6 +27,7 @@ static UNMEASURED: Measured = Measured {
     observations: Observations::new(),
     jobs: None,
     is_regular_look: false,
+    has_failed_acl_sync: false,
 };
 
 static NO_DETAILS: Details = Details::NOT_ASKED;

@@ -12,10 +12,12 @@ use truemirror_domain::seen::{Readings, Seen};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::desired::Values;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::TopicConfig;
+use truemirror_kafka::admin::effective;
 
 use super::connections::{Connections, Readers};
 use super::logs::{read_groups, read_logs, read_positions};
@@ -28,6 +30,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::loss::{Effort, LossMeter};
 use crate::rules::applications::application_topics;
+use crate::rules::broker_limits::needs_broker_configs;
 use crate::rules::comparison::log_differences;
 use crate::rules::finish::leftovers::finished_limits;
 use crate::rules::finish::rescued::listed_rescue_topics;
@@ -89,10 +92,16 @@ impl<'r> DetailReader<'r> {
 
         let survey = self.read_topics(&mut details).await;
         let configs = BySide::from_fn(|side| wanted_configs(facts, &survey, side));
-        ((), details.configs, details.authorizers) = tokio::join!(
+        (
+            (),
+            details.configs,
+            details.authorizers,
+            details.broker_configs,
+        ) = tokio::join!(
             read_positions(readers, facts, &survey, &mut details),
             self.read_configs(configs),
             self.read_authorizers(&survey),
+            self.read_broker_configs(&survey),
         );
 
         self.read_records(&survey, &mut details).await;
@@ -105,6 +114,9 @@ impl<'r> DetailReader<'r> {
     pub(crate) async fn for_last_look(&self, survey: &TopicSurvey) -> Details {
         let mut details = Details::NOT_ASKED;
         read_positions(&self.readers, &self.facts, survey, &mut details).await;
+        if self.facts.measured.has_failed_acl_sync {
+            details.authorizers = self.read_authorizers(survey).await;
+        }
         details
     }
 
@@ -220,14 +232,37 @@ impl<'r> DetailReader<'r> {
         }
 
         let (source, destination) = tokio::join!(
-            self.readers.source.authorizer_settings(),
-            self.readers.destination.authorizer_settings()
+            self.read_authorizer(Side::Source),
+            self.read_authorizer(Side::Destination)
         );
         BySide {
             source,
             destination,
         }
-        .map(Seen::from)
+    }
+
+    async fn read_authorizer(&self, side: Side) -> Seen<Settings> {
+        let access = self.facts.cluster(side).access.value();
+        match access.and_then(|access| access.acls.as_ref()) {
+            Some(rules) => self.readers[side].authorizer_settings(rules).await.into(),
+            None => Seen::NOT_ASKED,
+        }
+    }
+
+    async fn read_broker_configs(&self, survey: &TopicSurvey) -> BySide<Seen<Values>> {
+        if !needs_broker_configs(&self.facts, &survey.moving) {
+            return BySide::from_fn(|_| Seen::NOT_ASKED);
+        }
+
+        let (source, destination) = tokio::join!(
+            self.readers.source.broker_configs(),
+            self.readers.destination.broker_configs()
+        );
+        BySide {
+            source,
+            destination,
+        }
+        .map(|configs| configs.map(|configs| effective(&configs)).into())
     }
 
     /// The reads that depend on the offsets of the logs. A healthy mirror needs none of them.

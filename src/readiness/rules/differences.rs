@@ -99,6 +99,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         }
         Kind::OffsetAhead if facts.has_prefix() => Task,
         Kind::UnmirroredInput if is_excluded(facts, name) => Note,
+        Kind::BatchLimit => Note,
 
         Kind::NoLeader
         | Kind::LeaderSilent
@@ -205,6 +206,9 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>) -> String {
             "synced groups also read {} on {source}, which truemirror does not mirror",
             in_words(&Vec::from_iter(names.iter().cloned()))
         ),
+        Kind::BatchLimit => {
+            format!("{destination} accepts only smaller batches in {topics} than {source} does")
+        }
         Kind::JobFailed | Kind::TopicFailed => return example.detail.to_owned(),
     };
 
@@ -285,6 +289,15 @@ fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison
             "add it to mirror.topics.include, or to mirror.topics.exclude if no application needs \
              it on {destination}"
         ),
+        Kind::BatchLimit => format!(
+            "a larger batch cannot be mirrored, and producers cannot send one on {destination}. To \
+             rule that out, lower max.message.bytes on {source}"
+        ),
+        Kind::JobFailed if is_failure_of(alike.example.0, JobName::Acls) => format!(
+            "fix the reported cause; truemirror retries automatically\n\
+             or manage the ACLs on {destination} yourself, and turn the sync off by removing \
+             mirror.acls.include"
+        ),
         Kind::JobFailed | Kind::FinalConfigs | Kind::TopicFailed => {
             "fix the reported cause; truemirror retries automatically".to_owned()
         }
@@ -344,10 +357,11 @@ fn skips_of(alike: &Alike<'_>, comparison: &Comparison) -> Vec<Skip> {
 
 /// A switch repeats these steps, and completes only if they succeed.
 fn is_retried_by_switch(subject: &Subject) -> bool {
-    let is_job = |job: JobName| {
-        subject.kind == Kind::JobFailed && subject.name.as_deref() == Some(job.name())
-    };
-    subject.kind == Kind::FinalConfigs || is_job(JobName::Groups) || is_job(JobName::Acls)
+    subject.kind == Kind::FinalConfigs || is_failure_of(subject, JobName::Groups)
+}
+
+pub(crate) fn is_failure_of(subject: &Subject, job: JobName) -> bool {
+    subject.kind == Kind::JobFailed && subject.name.as_deref() == Some(job.name())
 }
 
 const fn code_of(kind: Kind) -> Code {
@@ -367,5 +381,6 @@ const fn code_of(kind: Kind) -> Code {
         Kind::FinalConfigs => Code::ConfigsRejected,
         Kind::UnmirroredInput => Code::InputNotMirrored,
         Kind::TopicFailed => Code::PartitionFailed,
+        Kind::BatchLimit => Code::BatchLimitLowered,
     }
 }

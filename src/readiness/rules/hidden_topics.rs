@@ -10,7 +10,7 @@ use truemirror_domain::access::acls::{AclRule, Operation};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
-use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility};
+use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility, operation_names};
 use truemirror_kafka::cluster::tools::PREFIXED;
 
 use super::deny_acls::deny_remedy;
@@ -140,7 +140,7 @@ fn source_authorizer<'f>(facts: &MirrorFacts<'f>) -> Authorizer<'f> {
 fn hidden_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Finding> {
     let first_topics = topics.chunks(TOPICS_IN_COMMAND).next()?;
     let tools = &facts.source.tools;
-    let grant = tools.grant_each(&original_operations(), "--topic", first_topics);
+    let grant = tools.grant_each(&operation_names(ORIGINAL), "--topic", first_topics);
 
     let text = format!(
         "truemirror is not authorized to access {} on {}, so the records are not being \
@@ -284,13 +284,9 @@ fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
     let commands: Vec<_> = [literal, prefixed]
         .iter()
         .filter(|resources| !resources.is_empty())
-        .map(|resources| tools.grant(&original_operations(), resources))
+        .map(|resources| tools.grant(&operation_names(ORIGINAL), resources))
         .collect();
     commands.join("; ")
-}
-
-fn original_operations() -> Vec<&'static str> {
-    ORIGINAL.iter().map(|operation| operation.name).collect()
 }
 
 /// `None` if truemirror surely sees all matches of the pattern.

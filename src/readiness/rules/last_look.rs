@@ -1,7 +1,9 @@
 //! The rules that a switch applies once more before its point of no return: no group may skip a
-//! record. A difference gets no grace period here.
+//! record, and no application may lose access by a failed ACL sync. A difference gets no grace
+//! period here.
 
-use truemirror_domain::seen::Unread;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::differences::{DifferenceKind, NotedDifferences};
 
@@ -9,11 +11,18 @@ use super::comparison::{compare_clusters, log_differences};
 use super::differences::difference_findings;
 use super::groups::CONSUMER_OFFSETS;
 use super::late_groups::late_group_findings;
+use super::rights::{AclSync, rights_findings};
 use super::standby_start::standby_start_findings;
 use super::topics::TopicSurvey;
-use super::unchecked::Unchecked;
+use super::unchecked::{Check, Unchecked};
 use crate::facts::mirror::MirrorFacts;
-use crate::verdict::Finding;
+use crate::facts::situation::TopicNames;
+use crate::verdict::{Finding, Severity};
+
+const PERMISSIONS: Check = Check {
+    severity: Severity::Wait,
+    subject: "the applications' permissions",
+};
 
 /// The findings that keep the moving topics from being stopped now. The worst comes first.
 pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
@@ -40,6 +49,10 @@ pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Fi
         &NotedDifferences::new(),
     ));
 
+    if facts.measured.has_failed_acl_sync {
+        findings.extend(unsynced_permissions(facts, moving, &mut unchecked));
+    }
+
     findings.retain(|finding| {
         finding.topics.is_empty()
             || finding
@@ -50,6 +63,25 @@ pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Fi
     findings.extend(unchecked.into_findings(&[]));
     findings.retain(Finding::blocks_switch);
     findings.sort_by_key(|finding| finding.severity);
+    findings
+}
+
+/// The verdict on the switch has counted on the ACL sync. Other missing permissions were part of
+/// that verdict, and the operator may have waived them.
+fn unsynced_permissions(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+    unchecked: &mut Unchecked,
+) -> Vec<Finding> {
+    // ACLs that truemirror may not list have their note in the verdict.
+    for cluster in [facts.source, facts.destination] {
+        if let Seen::Unknown(cause @ Unread::Unreachable(_)) = &cluster.access {
+            unchecked.add(PERMISSIONS, None, cause.clone());
+        }
+    }
+
+    let mut findings = rights_findings(facts, moving, AclSync::Failing);
+    findings.retain(|finding| finding.is(Code::SyncFailed));
     findings
 }
 

@@ -11,6 +11,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_inventory::ClusterFacts;
 
+use super::broker_limits::broker_limits_finding;
 use super::clusters::{changed_prefix, cluster_findings, other_source};
 use super::comparison::{compare_clusters, log_differences};
 use super::config_mismatches::config_mismatch_findings;
@@ -34,7 +35,7 @@ use super::partition_counts::count_partitions;
 use super::pending_offsets::pending_offset_findings;
 use super::processes::{process_findings, processes};
 use super::recreated::recreated_findings;
-use super::rights::rights_findings;
+use super::rights::{AclSync, rights_findings};
 use super::shortfall::await_move;
 use super::size_limits::size_limit_findings;
 use super::standby_start::standby_start_findings;
@@ -221,15 +222,14 @@ fn add_topic_findings(
         of_logs,
         unchecked,
     );
-    findings.extend(difference_findings(
-        facts,
-        &comparison,
-        &facts.states.differences(facts.mirror),
-    ));
+    let noted = facts.states.differences(facts.mirror);
+    findings.extend(difference_findings(facts, &comparison, &noted));
     findings.extend(pending_offset_findings(facts, moving, findings));
     findings.extend(unsynced_groups(facts, &comparison));
 
-    findings.extend(rights_findings(facts, moving));
+    let acl_sync = AclSync::of(facts, &comparison, &noted);
+    findings.extend(rights_findings(facts, moving, acl_sync));
+    findings.extend(broker_limits_finding(facts, moving));
     findings.extend(old_fence_finding(facts, moving, unchecked));
     findings.extend(unfenced_findings(facts, survey));
     findings.extend(kept_acls_finding(facts));

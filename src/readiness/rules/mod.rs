@@ -5,6 +5,7 @@
 //! their order.
 
 pub(crate) mod applications;
+pub(crate) mod broker_limits;
 pub(crate) mod causes;
 pub(crate) mod clusters;
 pub(crate) mod commits_ahead;

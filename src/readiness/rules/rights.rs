@@ -4,18 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_config::APPLICATION_ACLS;
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
 use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
+use truemirror_domain::access::own_principals::own_principals;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::rights::{Comparison, Doubt, Facts, Gap, compare};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only;
 use truemirror_inventory::{Access, ClusterFacts};
 use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
 
+use super::differences::is_failure_of;
 use super::old_fences::recorded_fences;
 use super::words::{TOPICS_IN_COMMAND, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
@@ -23,8 +28,33 @@ use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{Note, Obstacle, Task};
 
-const ON_PURPOSE: &str = "if this is intentional, add the principal to \
-                          mirror.acls.ignore_principals, or switch with --ignore-rights";
+const ON_PURPOSE: &str = "if this is intentional, or the application has another principal there, \
+                          add this one to mirror.acls.ignore_principals, or switch with \
+                          --ignore-rights";
+
+/// Whether the ACLs that the sync has yet to copy count at the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AclSync {
+    /// They count, because a switch copies them first.
+    Working,
+    Failing,
+}
+
+impl AclSync {
+    pub(crate) fn of(
+        facts: &MirrorFacts<'_>,
+        comparison: &truemirror_domain::comparison::Comparison,
+        noted: &NotedDifferences,
+    ) -> Self {
+        let mut subjects = comparison.reported(noted).into_keys();
+        let is_reported = subjects.any(|subject| is_failure_of(subject, JobName::Acls));
+        if is_reported || facts.measured.has_failed_acl_sync {
+            Self::Failing
+        } else {
+            Self::Working
+        }
+    }
+}
 
 /// Without an authorizer the destination denies no request, whatever the source allows.
 pub(crate) fn needs_authorizer_settings(facts: &MirrorFacts<'_>, moving: &TopicNames) -> bool {
@@ -35,12 +65,14 @@ pub(crate) fn needs_authorizer_settings(facts: &MirrorFacts<'_>, moving: &TopicN
             .value()
             .is_some_and(|access| access.acls.is_some())
     };
-    !moving.is_empty() && Side::BOTH.into_iter().all(has_acls)
+    let has_use = has_acls(Side::Source) || facts.setup.mirror.policy.fence_standby;
+    !moving.is_empty() && has_acls(Side::Destination) && has_use
 }
 
 pub(crate) fn rights_findings(
     facts: &MirrorFacts<'_>,
     topics: &BTreeSet<Arc<str>>,
+    sync: AclSync,
 ) -> Vec<Finding> {
     if topics.is_empty() || facts.source.listing.is_unknown() {
         return Vec::new();
@@ -57,7 +89,7 @@ pub(crate) fn rights_findings(
     };
 
     let mut findings = match &access.source.acls {
-        Some(source_acls) => compare_rights(facts, topics, source_acls, access),
+        Some(source_acls) => compare_rights(facts, topics, source_acls, access, sync),
         None => Vec::from_iter(unknown_principals(facts, access)),
     };
     findings.extend(hidden_users(facts, access));
@@ -94,6 +126,7 @@ fn compare_rights(
     topics: &BTreeSet<Arc<str>>,
     source_acls: &BTreeSet<AclRule>,
     access: BySide<&Access>,
+    sync: AclSync,
 ) -> Vec<Finding> {
     // The fences of the mirrors say nothing about the rights of an application.
     let fences = BySide {
@@ -107,19 +140,26 @@ fn compare_rights(
     let filter = &facts.setup.mirror.acls.filter;
     let active_topics = facts.active_topics();
     let copied = facts.copied_acls();
-    let authorizers = after_switch(
-        source_acls,
-        destination_acls,
-        &fences,
-        |rule| filter.matches(rule) && active_topics.may_create(rule, copied.contains(rule)),
-        settings.clone().map(Option::unwrap_or_default),
-    );
-    let comparison = compare_principals(facts, topics, authorizers.as_ref(), access);
+    let login = facts.source.tools.own_principal();
+    let own = own_principals(source_acls, &facts.setup.state_topic, login.as_deref());
+    let is_copied = |rule: &AclRule| {
+        filter.matches(rule)
+            && !own.contains(&*rule.principal)
+            && active_topics.may_create(rule, copied.contains(rule))
+    };
+
+    let known_settings = settings.clone().map(Option::unwrap_or_default);
+    let compare_with = |is_copied: &dyn Fn(&AclRule) -> bool| {
+        let settings = known_settings.clone();
+        let authorizers = after_switch(source_acls, destination_acls, &fences, is_copied, settings);
+        compare_principals(facts, topics, authorizers.as_ref(), access)
+    };
+    let mut comparison = compare_with(&is_copied);
 
     let without_login = comparison.without_login.as_ref();
     let mut findings = Vec::from_iter(without_login.map(|gap| missing_logins(facts, gap)));
     if let Some(gap) = &comparison.refused
-        && let Some(mut finding) = missing_acls(facts, gap, &authorizers.destination.settings)
+        && let Some(mut finding) = missing_acls(facts, gap, &known_settings.destination)
     {
         // The record of a write fence can be lost with its cluster.
         let is_unrecorded = |fence: &AclRule| {
@@ -130,6 +170,14 @@ fn compare_rights(
             finding.remedy = remedy;
         }
         findings.push(finding);
+    }
+
+    if sync == AclSync::Failing {
+        let existing = compare_with(&|_| false);
+        if let Some(gap) = &existing.refused {
+            findings.extend(unsynced_acls(facts, gap, comparison.refused.as_ref()));
+        }
+        comparison.doubts = existing.doubts;
     }
 
     for (doubt, gap) in &comparison.doubts {
@@ -308,11 +356,43 @@ fn missing_acls(
     }
 
     let remedy = format!(
-        "remove any deny ACL, and sync the ACLs with include = [\"*\"] in [mirror.acls]\n\
+        "remove any deny ACL, and sync the ACLs with include = {APPLICATION_ACLS} in [mirror.acls]\n\
          or grant the permissions manually, starting with: {grant}\n\
          {ON_PURPOSE}"
     );
     Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
+}
+
+/// The blocker for the permissions in `refused` that only a working ACL sync would grant. Those in
+/// `refused_anyway` have their own finding.
+fn unsynced_acls(
+    facts: &MirrorFacts<'_>,
+    refused: &Gap,
+    refused_anyway: Option<&Gap>,
+) -> Option<Finding> {
+    let is_unsynced =
+        |right: &&AclRule| refused_anyway.is_none_or(|gap| !gap.rights.contains(right));
+    let unsynced = Vec::from_iter(refused.rights.iter().filter(is_unsynced));
+    let grant = grant_command(facts, unsynced.first()?);
+
+    let principals = BTreeSet::from_iter(unsynced.iter().map(|right| in_prose(&right.principal)));
+    let text = format!(
+        "{} would be denied access on {}, because the ACL sync cannot copy {} of the permissions \
+         granted on {}",
+        abridged(&Vec::from_iter(principals), 5),
+        facts.destination.name(),
+        unsynced.len(),
+        facts.source.name()
+    );
+    let remedy = format!(
+        "fix the ACL sync, or grant the permissions manually, starting with: {grant}\n\
+         if this is intentional, add the principal to mirror.acls.ignore_principals"
+    );
+
+    Some(Finding {
+        is_retried_by_switch: true,
+        ..Finding::new(Obstacle, Code::SyncFailed, text, remedy).about(&refused.topics)
+    })
 }
 
 /// True if this mirror is the failback of an unfinished migration, and would have copied the
@@ -437,12 +517,14 @@ fn not_compared(reason: &str, remedy: String) -> Finding {
 }
 
 fn hidden_acls(cluster: &ClusterFacts, error: &Unread) -> Finding {
+    let reason = format!("cannot list the ACLs on {}: {error}", cluster.name());
+    if matches!(error, Unread::Incomplete(_)) {
+        return not_compared(&reason, "compare them manually".to_owned());
+    }
+
     let tools = &cluster.tools;
     let grant = tools.grant(&["Describe"], &["--cluster"]);
-    let finding = not_compared(
-        &format!("cannot list the ACLs on {}: {error}", cluster.name()),
-        format!("compare them manually, or {grant}"),
-    );
+    let finding = not_compared(&reason, format!("compare them manually, or {grant}"));
     Finding {
         grantee: tools.grantee(),
         ..finding

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::planner::NoStandby;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::write_fence::ClusterAcls;
@@ -15,6 +16,8 @@ use crate::verdict::{Finding, Severity};
 enum Gap {
     /// An ACL allows all users to write, or truemirror cannot tell itself from the producers.
     UnnamedWriters,
+    /// The topic has no ACL, on a cluster that may then allow everybody to write.
+    NoAcl,
     /// A fence could lock out an application that belongs on the destination.
     NoCommand,
     NotApplied,
@@ -39,7 +42,13 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
         .filter_map(|topic| Some((topic, gap_of(facts, &acls, topic)?)))
         .collect();
 
-    let findings = [Gap::UnnamedWriters, Gap::NoCommand, Gap::NotApplied].map(|gap| {
+    let findings = [
+        Gap::UnnamedWriters,
+        Gap::NoAcl,
+        Gap::NoCommand,
+        Gap::NotApplied,
+    ]
+    .map(|gap| {
         let topics = gaps.iter().filter(|(_, of_topic)| *of_topic == gap);
         let topics: Vec<_> = topics.map(|(topic, _)| Arc::clone(topic)).collect();
         (!topics.is_empty()).then(|| finding(facts, gap, &topics))
@@ -50,6 +59,12 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
 fn gap_of(facts: &MirrorFacts<'_>, acls: &ClusterAcls, topic: &Arc<str>) -> Option<Gap> {
     if acls.has_fence(topic) {
         return None;
+    }
+
+    let settings = facts.details.authorizers.destination.value();
+    let is_closed = settings.is_some_and(|settings| settings.without_acl == Decision::Denied);
+    if !is_closed && acls.on_topic(topic).is_empty() {
+        return Some(Gap::NoAcl);
     }
 
     let own_principal = facts.destination.tools.own_principal();
@@ -73,6 +88,11 @@ fn finding(facts: &MirrorFacts<'_>, gap: Gap, topics: &[Arc<str>]) -> Finding {
             "the ACLs do not distinguish the producers from truemirror".to_owned(),
             "allow Write only to named principals",
         ),
+        Gap::NoAcl => (
+            "with allow.everyone.if.no.acl.found=true, everyone can write to a topic without ACLs"
+                .to_owned(),
+            "grant access to the topic's clients and to truemirror",
+        ),
         Gap::NoCommand => (
             format!(
                 "applications may be using other topics on {destination}, and no switch or \
@@ -82,7 +102,7 @@ fn finding(facts: &MirrorFacts<'_>, gap: Gap, topics: &[Arc<str>]) -> Finding {
         ),
         Gap::NotApplied => (
             "truemirror has not created the deny ACLs yet".to_owned(),
-            "wait a minute. If this persists, see the log of truemirror for the cause",
+            "wait a minute. If this persists, find the cause with: truemirror check",
         ),
     };
 

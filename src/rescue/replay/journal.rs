@@ -15,8 +15,9 @@ use truemirror_domain::topics::replication::{BROKER_DEFAULT, Replication};
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_domain::types::{ProducerId, TopicId};
 use truemirror_host::boxed;
+use truemirror_kafka::admin::NewTopic;
+use truemirror_kafka::admin::negotiation::WantedTopic;
 use truemirror_kafka::admin::replication::choose_replication_factor;
-use truemirror_kafka::admin::{NewTopic, create_topic};
 use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use truemirror_kafka::records::reader::VisibleBatch;
 use truemirror_wire::error_code::ErrorCode;
@@ -25,10 +26,13 @@ use truemirror_wire::records::Record;
 use super::error::ReplayError;
 use super::place::{NamedCluster, PATIENCE, PAUSE, Place};
 
+/// The journal also works with create times, if a policy rejects this config.
+const TIMESTAMP_TYPE: &str = "message.timestamp.type";
+
 /// No broker deletes an entry, and none refuses it for the clock of its host.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
-    ("message.timestamp.type", "LogAppendTime"),
+    (TIMESTAMP_TYPE, "LogAppendTime"),
     ("retention.bytes", "-1"),
     ("retention.ms", "-1"),
 ];
@@ -200,9 +204,11 @@ impl Journal {
             partitions: 1,
             configs: Vec::from(CONFIGS.map(|(key, value)| (key.into(), value.into()))),
         };
-        let validate_only = false;
+        let mut wanted = WantedTopic::own(topic);
+        wanted.required.remove(TIMESTAMP_TYPE);
+
         let timeout = cluster.options().request_timeout;
-        if let Err(error) = create_topic(&controller, &topic, validate_only, timeout).await
+        if let Err(error) = wanted.create(&controller, timeout).await
             && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
         {
             return Err(ReplayError::NoJournal(Box::new(error)));

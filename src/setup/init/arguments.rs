@@ -36,7 +36,8 @@ pub struct InitArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub destination_security: Vec<(String, String)>,
     /// Topics to mirror: names, or regular expressions for whole names, separated by commas;
-    /// repeatable. Default: all topics that the active cluster has now
+    /// repeatable. Default: all topics that the active cluster has now; with --migration, also
+    /// future ones
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// Name of the mirror, for commands and metrics
@@ -48,7 +49,8 @@ pub struct InitArgs {
     /// Write one file for both directions, and name the active cluster and its standby
     #[arg(long, value_name = "NAME,NAME", value_parser = cluster_names)]
     pub pair: Option<BySide<String>>,
-    /// Prepare a migration instead of a standby: name the clusters old and new, and sync the ACLs
+    /// Prepare a migration instead of a standby: name the clusters old and new, and sync the ACLs of
+    /// the applications
     #[arg(long, conflicts_with = "keep_prefix")]
     pub migration: bool,
 

@@ -1,12 +1,13 @@
 //! Detects the security protocol of one cluster, and prompts for missing settings. Must not change
 //! the cluster.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_config::Security;
+use truemirror_config::{Security, properties_file_warning};
 use truemirror_domain::address::{Address, BadAddress};
-use truemirror_kafka::admin::acls::has_no_authorizer;
+use truemirror_kafka::admin::acls::{AclSupport, acl_support};
 use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Topics};
 use truemirror_kafka::network::dial::Secured;
@@ -50,6 +51,11 @@ pub(super) async fn detect(
         given_servers(&given.servers, &given.keys, flag)?
     };
 
+    let properties_file = keys.properties_file().map(Path::new);
+    if let Some(warning) = properties_file.and_then(properties_file_warning) {
+        print(&format!("WARNING: {warning}\n"))?;
+    }
+
     let mut negotiation = Negotiation::new(name.brokers(), keys, previous_keys);
     loop {
         let security = negotiation.security()?;
@@ -62,7 +68,8 @@ pub(super) async fn detect(
                     metadata: probe.metadata,
                     protocol: security.protocol(),
                     principal: security.principal(),
-                    may_have_authorizer: probe.may_have_authorizer,
+                    acl_support: probe.acl_support,
+                    has_iam: probe.has_iam,
                     has_tiered_storage: probe.has_tiered_storage,
                     takeover_support: probe.takeover_support,
                     takeover: None,
@@ -87,7 +94,8 @@ pub(super) async fn detect(
 /// The facts from a good connection to a cluster.
 struct Probe {
     metadata: Arc<Metadata>,
-    may_have_authorizer: bool,
+    acl_support: AclSupport,
+    has_iam: bool,
     has_tiered_storage: bool,
     takeover_support: Support,
 }
@@ -108,7 +116,8 @@ async fn probe(
     let answer = match cluster.refresh(Topics::All).await {
         Ok(metadata) => Ok(Probe {
             metadata,
-            may_have_authorizer: !lacks_authorizer(&cluster).await,
+            acl_support: probe_acls(&cluster).await,
+            has_iam: cluster.tools().has_iam(),
             has_tiered_storage: TieredStorage::of(&cluster).is_enabled().await == Some(true),
             takeover_support: probe_brokers(&cluster, REQUEST_TIMEOUT).await,
         }),
@@ -118,12 +127,11 @@ async fn probe(
     Ok(answer)
 }
 
-/// True if the cluster says that it has no authorizer.
-async fn lacks_authorizer(cluster: &Cluster) -> bool {
-    let Ok(connection) = cluster.any(Lane::Control).await else {
-        return false;
-    };
-    has_no_authorizer(&connection, REQUEST_TIMEOUT).await
+async fn probe_acls(cluster: &Cluster) -> AclSupport {
+    match cluster.any(Lane::Control).await {
+        Ok(connection) => acl_support(&connection, REQUEST_TIMEOUT).await,
+        Err(_) => AclSupport::Acls,
+    }
 }
 
 /// The addresses of `flag`, and the keys for them.

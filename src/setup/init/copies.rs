@@ -85,7 +85,7 @@ pub(super) async fn report(
     if lines.is_empty() {
         lines.push("none found".to_owned());
     }
-    if draft.source.may_have_authorizer || destination.may_have_authorizer {
+    if draft.source.may_have_authorizer() || destination.may_have_authorizer() {
         lines.push(
             "ACLs may hide topics: once you have granted the permissions, truemirror plan shows \
              all topics that can be reused"

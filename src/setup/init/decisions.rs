@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use truemirror_config::is_topic_name;
+use truemirror_kafka::admin::acls::AclSupport;
 
 use super::draft::{Detected, Draft};
 
@@ -40,18 +41,28 @@ pub(super) fn repair_without_pair(destination: &Detected) -> Repair {
     }
 }
 
-/// A write fence is an ACL, so it needs an authorizer.
+/// A write fence is an ACL, so it needs an authorizer. In a pair, either cluster can be the standby.
 pub(super) fn has_write_fence(draft: &Draft, destination: &Detected) -> bool {
-    draft.settings.is_pair && (draft.source.may_have_authorizer || destination.may_have_authorizer)
+    if draft.settings.is_pair {
+        return draft.source.has_acls() || destination.has_acls();
+    }
+    destination.has_acls() && !destination.has_iam
 }
 
 pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
     if !draft.settings.is_pair {
         let name = &destination.name;
-        return format!(
-            "There is no write fence: if a producer writes to a mirrored topic on {name}, that \
-             partition becomes FAILED."
-        );
+        return if has_write_fence(draft, destination) {
+            format!(
+                "A write fence (an ACL) keeps producers from writing to a topic on {name} until it \
+                 is switched."
+            )
+        } else {
+            format!(
+                "There is no write fence: if a producer writes to a mirrored topic on {name}, that \
+                 partition becomes FAILED."
+            )
+        };
     }
     if !has_write_fence(draft, destination) {
         return "There is no write fence, because the clusters have no authorizer: producers can \
@@ -61,7 +72,7 @@ pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
 
     let fence = "A write fence (an ACL) keeps producers from writing to the standby";
     let mut clusters = [&draft.source, destination].into_iter();
-    match clusters.find(|cluster| !cluster.may_have_authorizer) {
+    match clusters.find(|cluster| !cluster.has_acls()) {
         Some(open) => format!("{fence}, except on {}, which has no authorizer.", open.name),
         None => format!("{fence}."),
     }
@@ -70,14 +81,27 @@ pub(super) fn write_fence(draft: &Draft, destination: &Detected) -> String {
 pub(super) fn acls(draft: &Draft, destination: &Detected) -> String {
     let name = &destination.name;
     if draft.settings.copies_acls {
-        format!("ACLs are synced, so applications have access on {name} after a switch.")
-    } else if destination.may_have_authorizer {
-        format!(
-            "ACLs are not synced: grant your applications access on {name}, or set \
-             mirror.acls.include."
-        )
-    } else {
-        format!("ACLs are not synced, because {name} does not use them.")
+        return format!("ACLs are synced, so applications have access on {name} after a switch.");
+    }
+
+    let source = &draft.source.name;
+    let grant = format!("grant your applications access on {name}");
+    match (draft.source.acl_support, destination.acl_support) {
+        (_, AclSupport::NoAuthorizer) => {
+            format!("ACLs are not synced, because {name} does not use them.")
+        }
+        (_, AclSupport::NoApi) => {
+            format!("ACLs are not synced, because {name} does not support ACL requests: {grant}.")
+        }
+        (AclSupport::NoAuthorizer, AclSupport::Acls) => {
+            format!("ACLs are not synced, because {source} has no authorizer: {grant}.")
+        }
+        (AclSupport::NoApi, AclSupport::Acls) => {
+            format!("ACLs are not synced, because {source} does not support ACL requests: {grant}.")
+        }
+        (AclSupport::Acls, AclSupport::Acls) => {
+            format!("ACLs are not synced: {grant}, or set mirror.acls.include.")
+        }
     }
 }
 

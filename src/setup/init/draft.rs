@@ -6,6 +6,7 @@ use std::sync::Arc;
 use truemirror_config::TopicFilter;
 use truemirror_domain::address::Address;
 use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_kafka::admin::acls::AclSupport;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_takeover::probes::Support;
 use truemirror_terminal::output::counted;
@@ -25,8 +26,9 @@ pub(super) struct Detected {
     pub(super) protocol: &'static str,
     /// The principal, if the broker does not map it.
     pub(super) principal: String,
-    /// The cluster has an authorizer, or does not say that it has none.
-    pub(super) may_have_authorizer: bool,
+    pub(super) acl_support: AclSupport,
+    /// An IAM policy grants the permissions of this login.
+    pub(super) has_iam: bool,
     /// False also if the brokers do not show their configs.
     pub(super) has_tiered_storage: bool,
     pub(super) takeover_support: Support,
@@ -35,6 +37,15 @@ pub(super) struct Detected {
 }
 
 impl Detected {
+    /// True if the cluster may hide topics from truemirror.
+    pub(super) fn may_have_authorizer(&self) -> bool {
+        self.acl_support != AclSupport::NoAuthorizer
+    }
+
+    pub(super) fn has_acls(&self) -> bool {
+        self.acl_support == AclSupport::Acls
+    }
+
     /// The cluster in one line.
     pub(super) fn summary(&self) -> String {
         let id = self.metadata.cluster_id.as_deref().unwrap_or("without id");
@@ -56,7 +67,7 @@ impl Detected {
         }
 
         let name = &self.name;
-        Some(if self.may_have_authorizer {
+        Some(if self.may_have_authorizer() {
             format!(
                 "no topics are visible on {name}: its authorizer hides all topics that {} is not \
                  allowed to describe.\n  \

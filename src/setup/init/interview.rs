@@ -19,6 +19,8 @@ use super::security::Keys;
 use super::text::shortened;
 use super::{InitError, old_copies, print, takeover};
 
+const ALL_TOPICS: &str = ".*";
+
 /// Asks for the job, for the names of the clusters, so that all later questions can use them, and
 /// for the failback. `--migration`, `--pair` and `--from` have decided all of this.
 pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<(), StdinError> {
@@ -163,10 +165,10 @@ pub(super) fn draft(
     args: &InitArgs,
     prompt: Option<&Prompt>,
 ) -> Result<Draft, InitError> {
-    let topics = choose_topics(&mirror.topics, &source, prompt)?;
-    let both_have_acls = source.may_have_authorizer && destination.may_have_authorizer;
+    let topics = choose_topics(mirror, &source, prompt)?;
+    let both_have_acls = source.has_acls() && destination.has_acls();
     let mut settings = Settings {
-        copies_acls: args.copy_acls || (args.migration && both_have_acls),
+        copies_acls: both_have_acls && (args.copy_acls || args.migration),
         ..mirror.settings.clone()
     };
 
@@ -241,26 +243,36 @@ pub(super) async fn choose_controllers(
 
 /// The expressions for `mirror.topics.include`.
 fn choose_topics(
-    given: &[String],
+    mirror: &Requested,
     source: &Detected,
     prompt: Option<&Prompt>,
 ) -> Result<Vec<String>, InitError> {
-    if !given.is_empty() {
-        return Ok(given.to_vec());
+    if !mirror.topics.is_empty() {
+        return Ok(mirror.topics.clone());
     }
+
+    // A migration takes weeks, and must not leave behind a topic that is created meanwhile.
+    let includes_future_topics = mirror.settings.is_migration;
 
     let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
     let all_topics = || names.iter().map(|name| literal(name)).collect();
     let Some(prompt) = prompt else {
-        return if names.is_empty() {
+        return if includes_future_topics {
+            Ok(vec![ALL_TOPICS.to_owned()])
+        } else if names.is_empty() {
             Err(InitError::NoTopics)
         } else {
             Ok(all_topics())
         };
     };
 
-    let default = (!names.is_empty()).then(|| format!("all {}", names.len()));
-    if default.is_some() {
+    let listed = (!names.is_empty()).then(|| format!("all {}", names.len()));
+    let default = if includes_future_topics {
+        Some(ALL_TOPICS)
+    } else {
+        listed.as_deref()
+    };
+    if listed.is_some() {
         prompt.show(&format!(
             "  topics on {}: {}",
             source.name,
@@ -271,9 +283,9 @@ fn choose_topics(
 
     let chosen = prompt.read(
         "Topics to mirror: names or regular expressions, separated by commas",
-        default.as_deref(),
+        default,
         |answer| {
-            if Some(answer) == default.as_deref() {
+            if Some(answer) == listed.as_deref() {
                 return Ok(all_topics());
             }
             let list = topic_list(answer).map_err(|error| error.to_string())?;

@@ -237,7 +237,7 @@ async fn report_mirrors(
         } else {
             format!("mirror {}", mirror.name)
         };
-        let visible = if draft.source.may_have_authorizer {
+        let visible = if draft.source.may_have_authorizer() {
             " visible so far"
         } else {
             ""

@@ -102,16 +102,19 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
         .map(|draft| &draft.source)
         .chain([destination]);
     let guarded: Vec<_> = clusters
-        .filter(|cluster| cluster.may_have_authorizer)
+        .filter(|cluster| cluster.may_have_authorizer())
         .collect();
     if guarded.is_empty() {
         return None;
     }
 
     // A pair gets the permissions for a write fence without a flag. A copy with a prefix is not
-    // meant to replace its original.
-    let needs_fence = |draft: &Draft| !draft.settings.is_pair && draft.settings.prefix.is_none();
-    let purpose = if drafts.iter().any(needs_fence) {
+    // meant to replace its original. The flag also reveals the topics that a migration leaves out.
+    let needs_flag = |draft: &Draft| {
+        let settings = &draft.settings;
+        settings.is_migration || (!settings.is_pair && settings.prefix.is_none())
+    };
+    let purpose = if drafts.iter().any(needs_flag) {
         " --for switch"
     } else {
         ""

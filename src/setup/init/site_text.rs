@@ -26,8 +26,11 @@ hide_records = true   # keys and values of records stay out of logs, reasons and
 pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
     let fence = decisions::write_fence(draft, destination);
     let Repair { policy, effect } = decisions::repair_without_pair(destination);
-    let mut text =
-        format!("\n# {fence}\n[mirror.policy]\n# {effect}\non_divergence = \"{policy}\"\n");
+    let mut text = format!("\n[mirror.policy]\n# {fence}\n");
+    if decisions::has_write_fence(draft, destination) {
+        text.push_str("fence_standby = true\n");
+    }
+    text.push_str(&format!("# {effect}\non_divergence = \"{policy}\"\n"));
     text.push_str(keep_deleted_lines(draft));
     if destination.takeover.is_some() {
         text.push_str(&format!("\n[mirror.fill]\n{FILL_METHOD}\n"));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use truemirror_config::{NamePatterns, TopicFilter};
+use truemirror_config::{APPLICATION_ACLS, NamePatterns, TopicFilter};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_terminal::output::{abridged, counted};
@@ -108,7 +108,7 @@ name = {name}   # in metrics, and for --mirror
 [mirror.topics]
 on_unselected = "keep"   # a topic that drops out of include gets no more records, and its copy stays read-only
 {topic_keys}# {new_topics}
-# Each entry is a regular expression for whole names. ".*" includes all topics, also those of the future.
+# Each entry is a regular expression for whole names. ".*" includes all topics, including future ones.
 include = [
 {included}]
 {left_out}{groups}"#,
@@ -136,7 +136,7 @@ fn name_line(cluster: &Detected) -> String {
 fn acl_table(draft: &Draft, destination: &Detected) -> String {
     let decision = decisions::acls(draft, destination);
     let mark = if draft.settings.copies_acls { "" } else { "# " };
-    format!("\n# {decision}\n{mark}[mirror.acls]\n{mark}include = [\"*\"]\n")
+    format!("\n# {decision}\n{mark}[mirror.acls]\n{mark}include = {APPLICATION_ACLS}\n")
 }
 
 /// A line for each key that has a value.
@@ -191,7 +191,7 @@ fn included(draft: &Draft) -> String {
         let topics = by_pattern.get(text.as_str()).into_iter().flatten();
         let matched: Vec<_> = topics.map(|(name, topic)| (*name, *topic)).collect();
         let remark = match &*matched {
-            [] if draft.source.may_have_authorizer => "not visible so far".to_owned(),
+            [] if draft.source.may_have_authorizer() => "not visible so far".to_owned(),
             [] => "no matching topic yet".to_owned(),
             [(_, topic)] => counted(topic.partitions.len(), "partition"),
             several => {
@@ -223,6 +223,7 @@ fn left_out(draft: &Draft) -> String {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use truemirror_kafka::admin::acls::AclSupport;
 
     use truemirror_config::Config;
     use truemirror_domain::address::Address;
@@ -279,7 +280,8 @@ mod tests {
             metadata: Arc::new(metadata),
             protocol: "SASL_PLAINTEXT",
             principal: "User:it's".to_owned(),
-            may_have_authorizer: true,
+            acl_support: AclSupport::Acls,
+            has_iam: false,
             takeover_support: Support::Unknown,
             takeover: None,
         }
@@ -379,7 +381,7 @@ mod tests {
             why.contains("User:it's is not allowed to describe"),
             "{why}"
         );
-        source.may_have_authorizer = false;
+        source.acl_support = AclSupport::NoAuthorizer;
         assert!(source.no_topics_note().unwrap().contains("no authorizer"));
     }
 

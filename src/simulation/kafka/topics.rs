@@ -54,6 +54,7 @@ pub(crate) struct Topic {
 
 fn broker_configs() -> Configs {
     configs([
+        ("authorizer.class.name", ""),
         ("inter.broker.listener.name", "PLAINTEXT"),
         ("listeners", "PLAINTEXT://:9092,CLIENTS://:9094"),
         ("process.roles", "broker"),

@@ -51,6 +51,10 @@ pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError
     let message = chain(error).to_string();
 
     AclError::Round(match error.code() {
+        None if error.is_unsupported() => RoundError::Failed(format!(
+            "{} does not support ACL requests: {message}",
+            tools.name()
+        )),
         None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(message),
         Some(ErrorCode::SECURITY_DISABLED) => return AclError::NoAuthorizer(side),
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => RoundError::Failed(format!(

@@ -30,17 +30,17 @@ use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_kafka::admin::Refusal;
 use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
-use truemirror_kafka::admin::permissions::{ALTER, lacks};
-use truemirror_kafka::admin::{Refusal, describe_cluster};
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::Connection;
 
 use crate::access::acl_error::{
     AclError, acl_error, at_destination, is_certainly_not_created, remedy,
 };
 use crate::access::denials::Denials;
+use crate::access::lockout_guard::LockoutGuard;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
@@ -65,6 +65,7 @@ pub async fn run(context: MirrorContext, filter: AclFilter, upstream: Upstream) 
         begun: Instant::now(),
         unwanted: BTreeSet::new(),
         without_authorizer: None,
+        lockout_guard: LockoutGuard::default(),
     };
     run_rounds(&context, JobName::Acls, schedule, job).await;
 }
@@ -97,6 +98,7 @@ struct AclCopy {
     unwanted: BTreeSet<AclRule>,
     /// The cluster without an authorizer that the log has named last.
     without_authorizer: Option<Side>,
+    lockout_guard: LockoutGuard,
 }
 
 impl ReportedJob for AclCopy {
@@ -150,6 +152,7 @@ impl AclCopy {
 
         let model = self.context.states.model();
         let claims = model.acl_claims(&self.context.mirror);
+        let source_principal = self.context.source.tools().own_principal();
         let facts = AclFacts {
             active_topics: model
                 .active_topics(&self.context.mirror, self.context.source.view().prefix()),
@@ -158,6 +161,8 @@ impl AclCopy {
             returning,
             claims: &claims,
             paired: self.rules_of_pair()?,
+            state_topic: self.context.states.topic_name().map_or("", |name| name),
+            source_principal: source_principal.as_deref(),
         };
         let mut changes = acl_step(facts, |rule| self.filter.matches(rule));
 
@@ -179,10 +184,19 @@ impl AclCopy {
 
         self.leave_to_others(&claims, &mut changes.remove).await?;
         if !changes.create.is_empty() || !changes.remove.is_empty() {
-            let limit = self.context.request_timeout;
-            require_alter(&self.context.destination, &destination, limit).await?;
+            let denials = Denials {
+                cluster: &self.context.destination,
+                timeout: self.context.request_timeout,
+            };
+            denials.require_alter().await?;
         }
-        self.apply_and_report(&destination, changes).await
+
+        let held_back = self
+            .lockout_guard
+            .hold_back(&self.context, &acls.destination, &mut changes)
+            .await?;
+        self.apply_and_report(&destination, changes).await?;
+        held_back.map_or(Ok(()), |report| Err(AclError::failed(report)))
     }
 
     /// All ACLs of both clusters.
@@ -477,26 +491,6 @@ impl AclCopy {
         stats.removed += removed;
         self.forget(gone).await
     }
-}
-
-/// Checks the permission to change ACLs before recording any. Otherwise every round would record
-/// ACLs that are then rejected.
-async fn require_alter(
-    destination: &Cluster,
-    connection: &Connection,
-    limit: Duration,
-) -> Result<(), AclError> {
-    let cluster = describe_cluster(connection, limit).await;
-    let cluster = cluster.map_err(|error| at_destination(destination, &error))?;
-
-    if lacks(cluster.cluster_authorized_operations, ALTER) {
-        let message = format!(
-            "not authorized to change ACLs; {}",
-            destination.tools().remedy(&["Alter"], &["--cluster"])
-        );
-        return Err(AclError::failed(message));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

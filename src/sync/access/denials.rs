@@ -14,13 +14,14 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::acls::{
     ACLS_AT_ONCE, create_acls, delete_acls, describe_acls, describe_acls_of_kind,
 };
-use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
-use truemirror_kafka::admin::{AdminError, Refusal};
+use truemirror_kafka::admin::permissions::{ALTER, WRITE, allowed, lacks};
+use truemirror_kafka::admin::{AdminError, Refusal, describe_cluster};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::access::acl_error::{AclError, acl_error, remedy};
 use crate::access::super_user::wait_for_rules;
+use crate::jobs::RoundError;
 
 /// What a broker shows when it has applied a change of ACLs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +48,22 @@ impl Denials<'_> {
         let connection = self.cluster.any(Lane::Control).await?;
         let rules = describe_acls(&connection, self.timeout).await;
         Ok(ClusterAcls::new(rules.map_err(|error| self.error(&error))?))
+    }
+
+    /// Checks the permission to change ACLs before any is recorded. Otherwise every round would
+    /// record ACLs that are then rejected.
+    pub(crate) async fn require_alter(self) -> Result<(), AclError> {
+        let connection = self.cluster.any(Lane::Control).await?;
+        let cluster = describe_cluster(&connection, self.timeout).await;
+        let cluster = cluster.map_err(|error| self.error(&error))?;
+
+        if lacks(cluster.cluster_authorized_operations, ALTER) {
+            let remedy = self.cluster.tools().remedy(&["Alter"], &["--cluster"]);
+            return Err(AclError::failed(format!(
+                "not authorized to change ACLs; {remedy}"
+            )));
+        }
+        Ok(())
     }
 
     /// The denials that exist.
@@ -94,6 +111,19 @@ impl Denials<'_> {
 
     /// Removes denials, and waits until no reachable broker applies them.
     pub async fn remove(self, rules: &[AclRule]) -> Result<(), AclError> {
+        let removed = self.delete(rules).await;
+
+        // A cluster that rejects ACL changes has also rejected the creation of a recorded denial.
+        if matches!(removed, Err(AclError::Round(RoundError::Failed(_))))
+            && let Ok(existing) = self.existing().await
+            && !rules.iter().any(|rule| existing.contains(rule))
+        {
+            return Ok(());
+        }
+        removed
+    }
+
+    async fn delete(self, rules: &[AclRule]) -> Result<(), AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
         for chunk in rules.chunks(ACLS_AT_ONCE) {
             match delete_acls(&connection, chunk, self.timeout).await {

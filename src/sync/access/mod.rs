@@ -5,6 +5,7 @@ pub mod acls;
 mod denial_watch;
 pub mod denials;
 pub mod left_fences;
+mod lockout_guard;
 pub mod quotas;
 pub mod read_only;
 pub mod standby_fence;

@@ -1,6 +1,6 @@
-//! Keeps the applications from writing to the standby of a pair (`fence_standby`), and reports a
-//! fence that somebody removes. Must not take over the fence of a switch:
-//! `sync/topics/hand_over.rs` does. The stop of a topic removes the ACLs.
+//! Keeps the applications from writing to the standby (`fence_standby`), and reports a fence that
+//! somebody removes. Must not take over the fence of a switch: `sync/topics/hand_over.rs` does. The
+//! stop of a topic removes the ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
-    pairing: Arc<Pairing>,
+    pairing: Option<Arc<Pairing>>,
     read_only: Arc<ReadOnly>,
     sets_fences: bool,
 ) {
@@ -60,7 +60,7 @@ struct Checked {
 
 struct StandbyFence {
     context: MirrorContext,
-    pairing: Arc<Pairing>,
+    pairing: Option<Arc<Pairing>>,
     read_only: Arc<ReadOnly>,
     sets_fences: bool,
     checked: Checked,
@@ -81,7 +81,7 @@ impl Periodic for StandbyFence {
         let mut due = Checked::default();
         if states.coordinates(&mirror) {
             let mut topics = states.model().topics(&mirror);
-            let their_fences = self.pairing.their_fences();
+            let their_fences = self.their_fences();
             topics.retain(|name, record| self.is_due(record, their_fences.get(name)));
             due.topics = topics.into_keys().collect();
         }
@@ -123,12 +123,25 @@ impl Periodic for StandbyFence {
 }
 
 impl StandbyFence {
+    /// The fences that switches in the other direction have set.
+    fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
+        let pairing = self.pairing.as_ref();
+        pairing
+            .map(|pairing| pairing.their_fences())
+            .unwrap_or_default()
+    }
+
     /// True if this job looks after the fence of a topic. It leaves out a topic whose fence of a
     /// switch is still to be taken over, and one whose ACL denies Write to all users already.
     fn is_due(&self, record: &TopicValue, their_fence: Option<&i64>) -> bool {
         let has_no_other_fence =
             their_fence.is_none_or(|id| record.write_fences.taken == Some(*id));
-        may_take_over(record)
+
+        // Without a planner, only its overrides show that a topic is a copy and has no clients.
+        let is_copy = self.pairing.is_some() || record.may_be_denied();
+
+        is_copy
+            && may_take_over(record)
             && !is_taking_over(record)
             && !record.write_denied
             && (!record.write_fences.denied.is_empty() || (self.sets_fences && has_no_other_fence))
@@ -166,7 +179,7 @@ impl StandbyFence {
         // created for a topic after its stop has given it to the clients.
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
-        let their_fences = self.pairing.their_fences();
+        let their_fences = self.their_fences();
         records.retain(|name, record| {
             self.is_due(record, their_fences.get(name))
                 && (!self.sets_fences || standbys.contains_key(name))
@@ -180,10 +193,11 @@ impl StandbyFence {
         let mut removed = Vec::new();
         let mut unprotected = Vec::new();
         let mut against_truemirror = Vec::new();
+        let mut lacks_denials = false;
         for (name, record) in records {
             let writers = acls.writers(
                 &name,
-                &self.pairing.names.state_topic,
+                states.topic_name().map_or("", |name| name),
                 own_principal.as_deref(),
             );
             let (mut denied, mut gone): (Vec<_>, Vec<_>) = record
@@ -218,6 +232,9 @@ impl StandbyFence {
                 denied.extend(writers.unwrap_or_default().named.into_iter().chain(gone));
                 denied.sort();
                 denied.dedup();
+                lacks_denials |= denied
+                    .iter()
+                    .any(|principal| !exists(&denial(&name, principal)));
                 changes.push((name, FenceChange::Deny(*standby, denied)));
             } else {
                 changes.push((name, FenceChange::Removed([gone, own].concat())));
@@ -240,6 +257,10 @@ impl StandbyFence {
             states
                 .set_notes(mirror, removed, Note::FenceRemoved)
                 .await?;
+        }
+
+        if lacks_denials {
+            denials.require_alter().await?;
         }
 
         let mut recorded = BTreeSet::new();

@@ -15,23 +15,23 @@ pub(super) const TOPICS_AT_ONCE: usize = 200;
 
 /// The outcome of changes.
 #[derive(Debug, Default)]
-pub(crate) struct Altered {
-    pub(crate) taken: Vec<(Arc<str>, ConfigChange)>,
+pub struct Altered {
+    pub taken: Vec<(Arc<str>, ConfigChange)>,
     /// Keys that the destination refuses with these values.
-    pub(crate) refused: Vec<RefusedChange>,
+    pub refused: Vec<RefusedChange>,
     /// Topics for which the destination rejects every change, temporarily or permanently.
-    pub(crate) failed: Vec<(Arc<str>, Refusal)>,
+    pub failed: Vec<(Arc<str>, Refusal)>,
 }
 
 #[derive(Debug)]
-pub(crate) struct RefusedChange {
-    pub(crate) topic: Arc<str>,
-    pub(crate) change: ConfigChange,
-    pub(crate) refusal: Refusal,
+pub struct RefusedChange {
+    pub topic: Arc<str>,
+    pub change: ConfigChange,
+    pub refusal: Refusal,
 }
 
 /// Makes or validates these changes, by topic.
-pub(crate) async fn alter(
+pub async fn alter(
     connection: &Connection,
     changes: &[(Arc<str>, Vec<ConfigChange>)],
     mode: AlterMode,

@@ -9,6 +9,7 @@ use truemirror_config::NamePatterns;
 use truemirror_coordinator::{Handle, Unavailable};
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
+use truemirror_domain::topics::cleaning::POLICY;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::restoration::{DestinationConfigs, Rejections, Restoration};
 use truemirror_domain::topics::tiering::Tiering;
@@ -16,6 +17,7 @@ use truemirror_kafka::admin::{
     AdminError, AlterMode, Configs, Refusal, describe_some_configs, effective, send_topic_configs,
     with_defaults_of,
 };
+use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
@@ -323,7 +325,8 @@ fn ignored_removals(
         .collect()
 }
 
-fn destination_configs(configs: Configs, of_state_topic: &Configs) -> DestinationConfigs {
+/// `configs` are those of the mirrored topic.
+pub fn destination_configs(configs: Configs, of_state_topic: &Configs) -> DestinationConfigs {
     DestinationConfigs {
         effective: effective(&configs),
         has_retention_synonym: configs
@@ -339,4 +342,32 @@ fn destination_configs(configs: Configs, of_state_topic: &Configs) -> Destinatio
 fn cause_of(refusal: &Refusal) -> Arc<str> {
     let cause = format!("rejected with {refusal}");
     String::from_iter(cause.chars().take(CAUSE_CHARS)).into()
+}
+
+/// Why a switch of `topic` would be aborted, with the ways to avoid that.
+pub fn harmful_rejection(
+    source_tools: &Tools,
+    destination: &str,
+    topic: &str,
+    mismatch: &ConfigMismatch,
+) -> String {
+    let source = source_tools.name();
+    let alter = source_tools.topic_configs("--alter", topic);
+
+    let is_only_compacted = &*mismatch.key == POLICY && &*mismatch.intended == "compact";
+    let alternative = if is_only_compacted {
+        format!(
+            "turn off the retention limits on {source}, where the compacted topic does not use \
+             them: {alter} --add-config retention.ms=-1,retention.bytes=-1"
+        )
+    } else {
+        format!(
+            "set a value on {source} that {destination} accepts: {alter} --add-config {}=VALUE",
+            mismatch.key
+        )
+    };
+    format!(
+        "{topic} would have {mismatch}, so {destination} would delete records that {source} \
+         keeps. Allow the change on {destination}, or {alternative}"
+    )
 }

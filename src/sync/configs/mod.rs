@@ -12,7 +12,8 @@
 //! the source keeps the tombstones of compacted topics. By this time an owner knows whether it
 //! missed tombstones.
 
-pub(crate) mod alter;
+pub mod alter;
+mod batch_limits;
 pub mod bulk_fill;
 pub(crate) mod defaults;
 pub mod final_changes;
@@ -32,6 +33,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::retention::{RETENTION_LIMITS, Retention};
 use truemirror_domain::status::JobName;
+use truemirror_domain::topics::batch_limit::{capped, lower_limit};
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{
     Ledger, OwnValues, differences, in_words, is_to_be_held_anew, renewed,
@@ -79,9 +81,7 @@ const NAMED: usize = 5;
 
 const NO_EFFECT: &str = "the destination accepts the value, but reports a different one afterwards";
 
-const REMEDY: &str = "add the config to mirror.topics.config_exclude, or allow it on the \
-                      destination; truemirror retries when the source's value changes, or after an \
-                      hour";
+const RETRY: &str = "truemirror retries when the source's value changes, or after an hour";
 
 /// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic
 /// through `hold` if it must be held with other values.
@@ -195,6 +195,8 @@ struct DueChanges {
     retentions: Vec<(Arc<str>, Retention)>,
     /// The topics that must be held with other values.
     held_anew: Vec<Arc<str>>,
+    /// The topics with a lower `max.message.bytes` than their source, and both values.
+    lower_limits: Vec<(Arc<str>, BySide<i64>)>,
     /// All configs that differ, also those that are not sent again.
     differences: Vec<Difference>,
     /// The first error that an operator should read.
@@ -262,7 +264,7 @@ impl ReportedJob for ConfigCopy {
         self.show_refused(refused.len());
         Some(match outcome {
             Ok(None) if refused.is_empty() => Ok(()),
-            Ok(None) => Err(RoundError::Said(shortened(&refused))),
+            Ok(None) => Err(RoundError::Said(shortened(&refused, &self.remedy()))),
             Ok(Some(failure)) => Err(RoundError::Failed(failure)),
             Err(message) => Err(RoundError::Unreached(message)),
         })
@@ -411,6 +413,13 @@ impl ConfigCopy {
         for names in names.chunks(TOPICS_AT_ONCE) {
             self.compare_chunk(names, &held, &defaults, &mut due)
                 .await?;
+        }
+        if !self.is_last {
+            let lower_limits = std::mem::take(&mut due.lower_limits);
+            let review = batch_limits::review(&self.context, &connection, lower_limits).await;
+            let review = review.map_err(unreached)?;
+            due.held_anew.extend(review.raisable);
+            due.differences.extend(review.capped);
         }
         self.retain_mirrored(&mut due, &held).await?;
         if !self.is_last {
@@ -568,6 +577,15 @@ impl ConfigCopy {
         let source = original.configs(copy);
         let destination = topic_configs(copy);
         let held = held_configs(&source.effective, &destination.effective);
+        let limits = lower_limit(BySide {
+            source: &source.effective,
+            destination: &destination.effective,
+        });
+        due.lower_limits
+            .extend(limits.map(|limits| (Arc::clone(topic), limits)));
+
+        // `batch_limits` decides whether a lower limit needs another hold.
+        let source = capped(source, 0);
         let is_held_anew = is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
             || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
 
@@ -694,8 +712,16 @@ impl ConfigCopy {
             %key,
             value = value.as_deref().unwrap_or("the default"),
             reason,
-            "truemirror cannot copy this topic config, but copies the others: {REMEDY}"
+            "truemirror cannot copy this topic config, but copies the others: {}", self.remedy()
         );
+    }
+
+    fn remedy(&self) -> String {
+        let keys = self.ledger.refused_keys().into_iter().map(str::to_owned);
+        format!(
+            "allow the config on the destination, or set mirror.topics.config_exclude = {}; {RETRY}",
+            self.exclude.list_with(keys)
+        )
     }
 }
 
@@ -723,13 +749,13 @@ fn unreached(error: impl std::error::Error + 'static) -> String {
 }
 
 /// The first refused keys, with the remedy.
-fn shortened(refused: &[String]) -> String {
+fn shortened(refused: &[String], remedy: &str) -> String {
     let named: Vec<&str> = refused.iter().map(String::as_str).take(NAMED).collect();
     let more = match refused.len().saturating_sub(NAMED) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    format!("not synced: {}{more}; {REMEDY}", named.join(", "))
+    format!("not synced: {}{more}; {remedy}", named.join(", "))
 }
 
 /// The configs that are set for the topic itself.
@@ -748,12 +774,9 @@ mod tests {
     #[test]
     fn the_first_refused_keys_are_named_and_the_rest_counted() {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
-        let short = shortened(&all[..2]);
-        assert!(
-            short.starts_with("not synced: key0, key1; add the config to"),
-            "{short}"
-        );
-        let long = shortened(&all);
+        let short = shortened(&all[..2], "use config_exclude");
+        assert_eq!(short, "not synced: key0, key1; use config_exclude");
+        let long = shortened(&all, "use config_exclude");
         assert!(long.contains("key4 and 2 more; "), "{long}");
         assert!(!long.contains("key5"), "{long}");
     }

@@ -17,7 +17,9 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::negotiation::Negotiator;
 use truemirror_kafka::cluster::{Cluster, Metadata};
+use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
 
@@ -45,6 +47,14 @@ pub(super) struct Context {
 }
 
 impl Context {
+    pub(super) fn negotiator<'c>(&'c self, connection: &'c Connection) -> Negotiator<'c> {
+        Negotiator {
+            connection,
+            timeout: self.request_timeout,
+            known_limit: &self.requests.known_batch_limit,
+        }
+    }
+
     /// True if this process coordinates the mirror: the coordinator creates, widens and holds
     /// topics.
     pub(super) fn coordinates(&self) -> bool {

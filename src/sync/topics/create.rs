@@ -1,7 +1,7 @@
 //! Creates a topic at the destination, or adds partitions to it. Must not decide when:
 //! `domain::topics::desired` does.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::{info, warn};
@@ -9,14 +9,14 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::desired::{
-    HeldRule, Policy, TopicAction, Values, creation, held_configs, next_step, restored_configs,
-};
+use truemirror_domain::topics::desired::{TopicAction, Values, next_step, restored_configs};
 use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::negotiation::{Concession, WantedTopic};
+use truemirror_kafka::admin::new_topics::NewCopy;
 use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::admin::tiering::TieredStorage;
-use truemirror_kafka::admin::{AdminError, NewTopic, create_partitions, create_topic, effective};
+use truemirror_kafka::admin::{AdminError, NewTopic, create_partitions, effective};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -28,11 +28,12 @@ use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
 
-/// What a CreateTopics request is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    Create,
-    Validate,
+/// The replication factor of a new topic.
+#[derive(Clone, Copy)]
+struct Replicas {
+    factor: i16,
+    /// The lowest factor that may replace it if a policy rejects it.
+    fewest: i16,
 }
 
 /// Does `step` for a topic that has `partitions` at the source, and waits until all of its
@@ -96,40 +97,35 @@ pub(super) async fn create(
 
     let connection = context.destination.controller().await?;
     let original_factor = replication_factor_of(&original);
-    let factor = replication_factor(context, &connection, topic, original_factor).await?;
+    let replicas = replicas(context, &connection, topic, original_factor).await?;
+
     let exclude = |key: &str| context.excludes(key);
-    let policy = Policy {
-        config_exclude: &exclude,
-        replication_factor: factor,
+    let tiering = TieredStorage::of(&context.destination)
+        .missing_configs(
+            &source,
+            &effective(&defaults),
+            &context.settings.config_exclude,
+        )
+        .await;
+    let copy = NewCopy {
+        name: topic,
+        partitions,
+        source: &source,
+        defaults: &defaults,
+        is_excluded: &exclude,
+        replication_factor: replicas.factor,
+        fewest_replicas: replicas.fewest,
+        tiering,
     };
-    let planned = creation(partitions, &source, policy);
-    let mut new = NewTopic {
-        name: Arc::clone(topic),
-        partitions: planned.partitions,
-        replication_factor: planned.replication_factor,
-        configs: planned.configs.into_iter().collect(),
-    };
+    let mut wanted = copy.wanted();
 
-    let held = held_configs(&source.effective, &Values::new());
-    // These configs depend on the version of the brokers. With them, the hold needs no request of
-    // its own.
-    let mut all_held = held_configs(&source.effective, &effective(&defaults));
-    all_held.retain(|key, _| held.contains_key(key) || !exclude(key));
-    for (key, rule) in &all_held {
-        if !held.contains_key(key) {
-            new.configs.push((Arc::clone(key), rule.value()));
-        }
-    }
-
-    let step_error = |error| refused(error, &context.destination.tools(), topic, "Create", factor);
-    if was_refused {
-        let validated =
-            try_to_create(&connection, &mut new, Purpose::Validate, &held, context).await;
-        if let Err(error) = validated
-            && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
-        {
-            return Err(step_error(error));
-        }
+    let tools = context.destination.tools();
+    let step_error = |error| refused(error, &tools, topic, "Create", replicas.factor);
+    if was_refused
+        && let Err(error) = context.negotiator(&connection).new_topic(&wanted).await
+        && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+    {
+        return Err(step_error(error));
     }
 
     let record = context.read_record(topic).await?;
@@ -147,24 +143,18 @@ pub(super) async fn create(
     }
 
     let mut kept = own_configs::recorded(context, &record.unwrap_or_default().restored_configs);
-    own_configs::fit(context, &connection, &new, &mut kept).await;
+    own_configs::fit(context, &connection, &wanted.topic, &mut kept).await;
+    let overrides = copy.overrides();
     let mut restored =
-        restored_configs(&source, &all_held, &exclude, &|key| kept.get(key).cloned());
-    for (key, value) in kept.into_iter().filter(|(key, _)| !held.contains_key(key)) {
+        restored_configs(&source, &overrides, &exclude, &|key| kept.get(key).cloned());
+    kept.retain(|key, _| !overrides.contains_key(key));
+    for (key, value) in kept {
         // The record keeps the config until the topic exists.
         restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
-        new.configs.push((key, value));
+        if !copy.tiering.contains_key(&key) {
+            wanted.topic.configs.push((key, value));
+        }
     }
-
-    let tiering = TieredStorage::of(&context.destination)
-        .missing_configs(
-            &source,
-            &effective(&defaults),
-            &context.settings.config_exclude,
-        )
-        .await;
-    new.configs.retain(|(key, _)| !tiering.contains_key(key));
-    new.configs.extend(tiering);
 
     let remembered = TopicValue {
         source_topic_id,
@@ -175,21 +165,12 @@ pub(super) async fn create(
         .write_record_with_retention(topic, remembered, source_retention)
         .await?;
 
-    let created = try_to_create(&connection, &mut new, Purpose::Create, &held, context).await;
-    let error = match created {
-        Ok(left_out) => {
+    let error = match create_closest(context, &connection, &wanted).await {
+        Ok(replication_factor) => {
             info!(
-                mirror = %context.mirror, %topic, partitions,
-                replication_factor = new.replication_factor,
+                mirror = %context.mirror, %topic, partitions, replication_factor,
                 "topic created"
             );
-            if !left_out.is_empty() {
-                // The sync of configs logs each of them, and tries it again.
-                info!(
-                    mirror = %context.mirror, %topic, without = %left_out.join(" "),
-                    "topic created without the configs that the destination rejects"
-                );
-            }
             return Ok(());
         }
         Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => None,
@@ -224,11 +205,11 @@ pub(super) async fn create_from_record(
         .collect();
     let connection = context.destination.controller().await?;
     let unknown_original = 0;
-    let factor = replication_factor(context, &connection, topic, unknown_original).await?;
+    let replicas = replicas(context, &connection, topic, unknown_original).await?;
     let mut new = NewTopic {
         name: Arc::clone(topic),
         partitions,
-        replication_factor: factor,
+        replication_factor: replicas.factor,
         configs: Vec::new(),
     };
 
@@ -241,9 +222,12 @@ pub(super) async fn create_from_record(
     context.write_record(topic, record).await?;
 
     new.configs.extend(configs);
-    let held = BTreeMap::new();
-    let created = try_to_create(&connection, &mut new, Purpose::Create, &held, context).await;
-    match created {
+    let wanted = WantedTopic {
+        topic: new,
+        required: BTreeSet::new(),
+        fewest_replicas: replicas.fewest,
+    };
+    match create_closest(context, &connection, &wanted).await {
         Ok(_) => warn!(
             mirror = %context.mirror, %topic, partitions,
             "stopped topic created empty because its source is unavailable: it has only the \
@@ -252,19 +236,19 @@ pub(super) async fn create_from_record(
         Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
         Err(error) => {
             let tools = context.destination.tools();
-            return Err(refused(error, &tools, topic, "Create", factor));
+            return Err(refused(error, &tools, topic, "Create", replicas.factor));
         }
     }
     Ok(true)
 }
 
-/// The replication factor for the copy of a topic with `original` replicas.
-async fn replication_factor(
+/// The replicas for the copy of a topic with `original` replicas.
+async fn replicas(
     context: &Context,
     controller: &Connection,
     topic: &Arc<str>,
     original: i16,
-) -> Result<i16, StepError> {
+) -> Result<Replicas, StepError> {
     let mut replication = Replication {
         configured: context.settings.replication_factor,
         original,
@@ -284,68 +268,48 @@ async fn replication_factor(
     }
 
     let requests = &context.requests;
-    Ok(requests
-        .replication_factor(&context.destination, controller, topic, replication)
-        .await)
+    let factor = requests.replication_factor(&context.destination, controller, topic, replication);
+    Ok(Replicas {
+        factor: factor.await,
+        fewest: replication.required(),
+    })
 }
 
-/// Creates the topic, or only validates it. Leaves out the configs that the destination refuses,
-/// and returns them.
-async fn try_to_create(
-    connection: &Connection,
-    new: &mut NewTopic,
-    purpose: Purpose,
-    held: &BTreeMap<Arc<str>, HeldRule>,
+/// Creates the topic, or the closest match if the destination rejects it. Returns the replication
+/// factor of the request.
+async fn create_closest(
     context: &Context,
-) -> Result<Vec<String>, AdminError> {
-    let validate_only = purpose == Purpose::Validate;
-    let limit = context.request_timeout;
-    let mut left_out = Vec::new();
-    let mut created = if validate_only {
-        create_topic(connection, new, true, limit).await.map(drop)
-    } else {
-        context.requests.create(connection, new, limit).await
-    };
+    controller: &Connection,
+    wanted: &WantedTopic,
+) -> Result<i16, AdminError> {
+    let requests = &context.requests;
+    let timeout = context.request_timeout;
+    match requests.create(controller, &wanted.topic, timeout).await {
+        Err(error) if error.blames_a_config() => {}
+        created => return created.map(|()| wanted.topic.replication_factor),
+    }
 
-    if let Err(error) = &created
-        && error.code().is_some_and(ErrorCode::blames_a_config)
-    {
-        left_out = leave_refused_out(connection, new, held, context).await?;
-        if !left_out.is_empty() {
-            created = create_topic(connection, new, validate_only, limit)
-                .await
-                .map(drop);
+    let accepted = context.negotiator(controller).new_topic(wanted).await?;
+    requests
+        .create(controller, &accepted.topic, timeout)
+        .await?;
+
+    let mirror = &context.mirror;
+    let topic = &wanted.topic.name;
+    for concession in accepted.concessions {
+        match concession {
+            // The sync of configs warns of it, and tries it again.
+            Concession::LeftOut { key, value, .. } => info!(
+                %mirror, %topic, without = %format!("{key}={value}"),
+                "topic created without a config that the destination rejects"
+            ),
+            Concession::FewerReplicas { .. } | Concession::LowerBatchLimit { .. } => warn!(
+                %mirror, %topic,
+                "the destination rejects a setting, so the topic was created with {concession}"
+            ),
         }
     }
-    created.map(|()| left_out)
-}
-
-/// Removes the configs that the destination refuses from a topic to be created, and returns them.
-/// Tries one further config at a time, beside the held ones.
-async fn leave_refused_out(
-    connection: &Connection,
-    new: &mut NewTopic,
-    held: &BTreeMap<Arc<str>, HeldRule>,
-    context: &Context,
-) -> Result<Vec<String>, AdminError> {
-    let configs = std::mem::take(&mut new.configs).into_iter();
-    let (held, copied): (Vec<_>, Vec<_>) = configs.partition(|(key, _)| held.contains_key(key));
-    new.configs = held;
-
-    let mut left_out = Vec::new();
-    for (key, value) in copied {
-        let mut tried = new.clone();
-        tried.configs.push((Arc::clone(&key), Arc::clone(&value)));
-        match create_topic(connection, &tried, true, context.request_timeout).await {
-            Err(error @ AdminError::Request(_)) => return Err(error),
-            Err(error) if error.code().is_some_and(ErrorCode::blames_a_config) => {
-                left_out.push(format!("{key}={value}"));
-            }
-            // Other errors show when the topic is created.
-            Ok(_) | Err(_) => new.configs = tried.configs,
-        }
-    }
-    Ok(left_out)
+    Ok(accepted.topic.replication_factor)
 }
 
 async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepError> {

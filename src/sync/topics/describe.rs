@@ -82,7 +82,7 @@ pub(super) async fn at_destination(
         Some(copy) if copy.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
         Some(copy) if copy.error.is_none() => Ok(Some(copy.clone())),
         Some(copy) => Err(StepError::Waiting(format!(
-            "the destination returned {} for the topic",
+            "the destination returned {} for topic {topic}",
             copy.error
         ))),
     }

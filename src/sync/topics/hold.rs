@@ -14,15 +14,15 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::batch_limit::capped;
 use truemirror_domain::topics::configs::to_be_held;
 use truemirror_domain::topics::desired::{
     ConfigChange, Hold, held_configs, max_message_bytes, restored_configs, tombstones_kept,
 };
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::source_topic::SourceTopic;
-use truemirror_kafka::admin::{AdminError, topic_configs, with_defaults_of};
+use truemirror_kafka::admin::{topic_configs, with_defaults_of};
 use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::consumer_groups::offsets::logs;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
@@ -34,6 +34,7 @@ use super::describe::{
 };
 use super::expired::{Moment, note_expired};
 use super::hand_over::{take_over, wait_for_take_over};
+use super::overrides;
 use super::restraint::{note_first_ends, note_late_start};
 use super::step_error::{StepError, describe_refused, refused_configs};
 use crate::jobs::polls::{PAUSES, Polls};
@@ -48,6 +49,16 @@ enum LeaderConfigs {
     Held { max_message_bytes: usize },
     /// The text says why a leader does not count as holding them.
     NotHeld(String),
+}
+
+/// The overrides that the leaders must show.
+#[derive(Clone, Copy)]
+struct Awaited<'a> {
+    source: &'a SourceTopic,
+    recorded: &'a [ConfigChange],
+    /// The `max.message.bytes` that this process has just set, or 0. No other value is awaited,
+    /// because the destination may cap it. A batch above the limit requests another hold.
+    batch_limit: i64,
 }
 
 /// The mirror's coordinator holds a topic that `is_mirrored`. All other processes wait for that.
@@ -212,24 +223,18 @@ async fn hold(
         note_compaction(context, topic, ids).await?;
     }
 
-    if !missing.is_empty() {
-        let changes: Vec<_> = missing
-            .iter()
-            .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))))
-            .collect();
-        context
-            .requests
-            .alter_configs(&connection, topic, changes, context.request_timeout)
-            .await
-            .map_err(|error| hold_refused(error, &context.destination.tools(), topic, &missing))?;
-    }
-
-    let max_message_bytes = match wait_until_held(context, topic, &original, &recorded).await? {
+    let applied = overrides::apply(context, &connection, topic, &destination, missing).await?;
+    let awaited = Awaited {
+        source: &original,
+        recorded: &recorded,
+        batch_limit: max_message_bytes(&applied).unwrap_or(0),
+    };
+    let max_message_bytes = match wait_until_held(context, topic, awaited).await? {
         LeaderConfigs::Held { max_message_bytes } => max_message_bytes,
         LeaderConfigs::NotHeld(cause) => return Err(not_held(context, topic, &cause)),
     };
-    if !missing.is_empty() {
-        let set: Vec<_> = missing
+    if !applied.is_empty() {
+        let set: Vec<_> = applied
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
@@ -364,7 +369,12 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
     let source = source_configs(context, topic).await?;
     let recorded = context.record(topic).unwrap_or_default().restored_configs;
 
-    match wait_until_held(context, topic, &source, &recorded).await? {
+    let awaited = Awaited {
+        source: &source,
+        recorded: &recorded,
+        batch_limit: 0,
+    };
+    match wait_until_held(context, topic, awaited).await? {
         LeaderConfigs::Held { max_message_bytes } => {
             wait_for_take_over(context, topic).await?;
             Ok(Hold {
@@ -383,12 +393,11 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
 async fn wait_until_held(
     context: &Context,
     topic: &Arc<str>,
-    source: &SourceTopic,
-    recorded: &[ConfigChange],
+    awaited: Awaited<'_>,
 ) -> Result<LeaderConfigs, StepError> {
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
     loop {
-        let shown = ask_leaders(context, topic, source, recorded).await?;
+        let shown = ask_leaders(context, topic, awaited).await?;
         if matches!(shown, LeaderConfigs::Held { .. }) || !polls.next().await {
             return Ok(shown);
         }
@@ -400,8 +409,7 @@ async fn wait_until_held(
 async fn ask_leaders(
     context: &Context,
     topic: &Arc<str>,
-    source: &SourceTopic,
-    recorded: &[ConfigChange],
+    awaited: Awaited<'_>,
 ) -> Result<LeaderConfigs, StepError> {
     let listed = context.destination.leaders();
     let partitions = listed.topics.get(topic).map(|topic| &topic.partitions);
@@ -450,9 +458,9 @@ async fn ask_leaders(
 
         // Brokers of different versions know different keys.
         let exclude = |key: &str| context.excludes(key);
-        let source = source.configs(&shown);
+        let source = capped(awaited.source.configs(&shown), awaited.batch_limit);
         let shown = topic_configs(&shown);
-        let missing = to_be_held(&source, &shown, recorded, exclude);
+        let missing = to_be_held(&source, &shown, awaited.recorded, exclude);
         if let Some((key, value)) = missing.first() {
             let actual = shown.effective.get(key).map_or("nothing", |actual| actual);
             return Ok(LeaderConfigs::NotHeld(format!(
@@ -463,24 +471,4 @@ async fn ask_leaders(
     }
     let max_message_bytes = usize::try_from(smallest).unwrap_or(usize::MAX);
     Ok(LeaderConfigs::Held { max_message_bytes })
-}
-
-fn hold_refused(
-    error: AdminError,
-    tools: &Tools,
-    topic: &str,
-    missing: &[(Arc<str>, Arc<str>)],
-) -> StepError {
-    // Brackets, because the commas of a list would separate configs.
-    let configs = missing
-        .iter()
-        .map(|(key, value)| format!("{key}=[{value}]"));
-    match refused_configs(error, tools, topic) {
-        StepError::Refused(reason) => StepError::Refused(reason.with_remedy(format!(
-            "or set these configs by hand: {} --add-config {}",
-            tools.topic_configs("--alter", topic),
-            quoted(&configs.collect::<Vec<_>>().join(","))
-        ))),
-        waiting => waiting,
-    }
 }

@@ -23,6 +23,7 @@ mod hold;
 mod kept_copies;
 mod listing;
 mod others;
+mod overrides;
 mod own_configs;
 mod permit;
 mod reasons;

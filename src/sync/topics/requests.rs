@@ -9,6 +9,7 @@ use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::replication::Replication;
+use truemirror_kafka::admin::negotiation::KnownBatchLimit;
 use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, alter_topic_configs, create_topics, describe_configs,
@@ -36,6 +37,7 @@ pub(super) struct Requests {
     factors: RequestBatches<(), i16>,
     defaults: RequestBatches<(), Result<Configs, StepError>>,
     catch_ups: RequestBatches<(), ()>,
+    pub(super) known_batch_limit: KnownBatchLimit,
 }
 
 impl Requests {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Reason;
+use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
 use truemirror_kafka::admin::{AdminError, Refusal, is_retriable_admin_error};
 use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::cluster::tools::Tools;
@@ -164,9 +165,8 @@ pub(super) fn refused(
              more, or lower it"
         ),
         ErrorCode::POLICY_VIOLATION => format!(
-            "a policy of the {side} (create.topic.policy.class.name, \
-             alter.config.policy.class.name) forbids it: change the policy, or create the topic \
-             by hand with the source's number of partitions"
+            "{POLICY_ADVICE}, or create the topic by hand with the source's number of partitions, \
+             or exclude the topic"
         ),
         ErrorCode::INVALID_CONFIG => format!(
             "the {side} does not take a config: name its key in mirror.topics.config_exclude, or \

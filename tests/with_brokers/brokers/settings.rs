@@ -223,7 +223,7 @@ mod long {
             &[&topic],
             &login,
         ));
-        wait_failed(&mut daemon, &topic, 0, &["grant ClusterAction"]).await;
+        wait_failed(&mut daemon, &topic, 0, &["before Kafka 3.8, ClusterAction"]).await;
         let (_, printed) = check(&daemon.config_file(), &[]).await;
         assert!(printed.contains("--operation ClusterAction"), "{printed}");
         grant(CLUSTER_ACTION).await;

@@ -197,3 +197,49 @@ async fn a_person_is_asked_for_the_controllers_of_each_site_with_python() {
     let (_, printed) = check(&file, &["--site", "eu"]).await;
     assert!(printed.contains("as broker 900"), "{printed}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_includes_future_topics_and_syncs_no_acls_without_an_authorizer() {
+    let (old, new) = shared_pair().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("truemirror.toml");
+    let (from, to) = (old.bootstrap(), new.bootstrap());
+
+    let arguments = [
+        "--migration",
+        "--copy-acls",
+        "--source",
+        &from,
+        "--destination",
+        &to,
+    ];
+    let (code, printed) = offline("init", &file, &arguments).await;
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(
+        printed.contains("ACLs are not synced, because new does not use them."),
+        "{printed}"
+    );
+
+    let mirror = &Config::load(&file, None).unwrap().mirrors[0];
+    assert!(mirror.topics.filter.matches("created-next-week"));
+    assert!(mirror.acls.filter.is_empty());
+    assert!(!mirror.policy.fence_standby);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_without_a_group_exclusion_syncs_the_offsets_of_sink_connectors() {
+    let (old, new) = shared_pair().await;
+    let directory = tempfile::tempdir().unwrap();
+    let imported = directory.path().join("mm2.properties");
+    let text = include_str!("../../data/imports/sink-groups.properties")
+        .replace("eu.example.org:9092", &old.bootstrap())
+        .replace("us.example.org:9092", &new.bootstrap());
+    std::fs::write(&imported, text).unwrap();
+
+    let file = directory.path().join("truemirror.toml");
+    let (code, printed) = offline("init", &file, &["--from", imported.to_str().unwrap()]).await;
+    assert_eq!(code, Some(0), "{printed}");
+
+    let mirror = &Config::load(&file, None).unwrap().mirrors[0];
+    assert!(mirror.groups.filter.matches("connect-s3-sink"));
+}

@@ -628,11 +628,11 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
         "all 7 APIs are supported",
         "10s; broker 1 allows 500ms to 30m",
         "__mirror_state would be created: 50 partitions, replication factor 1",
-        "Write, Read, Describe, DescribeConfigs  ",
+        "Write, Read, Describe, DescribeConfigs; topics: 1",
         "right to write markers",
-        "Alter or ClusterAction on the cluster",
+        "truemirror can write control records",
         "truemirror",
-        "Write, Read, Delete, Describe, AlterConfigs, DescribeConfigs; topics: 1",
+        "Write, Read, Delete, Describe, AlterConfigs, DescribeConfigs; topics: 2",
         if text.contains("principals are unknown") {
             "2 WARN, 0 FAIL"
         } else {
@@ -877,10 +877,8 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
         ),
         "DescribeGroups of truemirror was refused: GROUP_AUTHORIZATION_FAILED",
         &format!("{grant} --operation Read --group truemirror"),
-        "cannot verify the permission to write control records",
-        "cannot mirror transactional topics, compacted topics or gaps",
-        "fenced=false",
-        &format!("{grant} --operation Alter --cluster (brokers before Kafka 3.8: ClusterAction)"),
+        // ClusterAction is enough, although the broker shows no operations without Describe.
+        "truemirror can write control records",
         "source: the cluster has no authorizer, so ACLs are not synced",
         "destination: DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED",
     ] {

@@ -21,7 +21,8 @@ pub use self::outcome::Doubt;
 pub use self::tally::{Comparison, Gap};
 use self::tally::{LostRight, Tally};
 use crate::access::acls::{Operation, ResourceType};
-use crate::access::authorizer::{Authorizer, EVERYBODY, allows};
+use crate::access::authorizer::{Authorizer, EVERYBODY};
+use crate::access::own_principals::state_topic_users;
 use crate::side::{BySide, Side};
 
 /// The facts of a comparison.
@@ -98,17 +99,13 @@ impl<'f> OwnPrincipals<'f> {
     /// Only truemirror writes the state topic, so an ACL that allows this by name gives a mapped
     /// principal away. At a source truemirror may only need Read, which other tools can have too.
     fn of(facts: &Facts<'f>) -> Self {
-        let state_topic_users = |side: Side, operation| -> BTreeSet<&'f str> {
+        let users_on = |side: Side, operation| -> BTreeSet<&'f str> {
             let authorizer: &'f Authorizer = facts.authorizers[side];
             let rules = authorizer.acls.on(ResourceType::Topic, facts.state_topic);
-            rules
-                .into_iter()
-                .filter(|rule| &*rule.resource_name == facts.state_topic && allows(rule, operation))
-                .map(|rule| &*rule.principal)
-                .filter(|principal| *principal != EVERYBODY)
-                .collect()
+            state_topic_users(rules, facts.state_topic, operation)
         };
-        let mut at = BySide::from_fn(|side| state_topic_users(side, Operation::Write));
+
+        let mut at = BySide::from_fn(|side| users_on(side, Operation::Write));
         at.source.extend(facts.own_principals.source);
         at.destination.extend(facts.own_principals.destination);
 
@@ -121,7 +118,7 @@ impl<'f> OwnPrincipals<'f> {
         let possible = if is_recognised {
             BTreeSet::new()
         } else {
-            state_topic_users(Side::Source, Operation::Read)
+            users_on(Side::Source, Operation::Read)
         };
 
         Self {

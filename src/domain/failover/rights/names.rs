@@ -8,12 +8,9 @@ use std::sync::Arc;
 
 use super::outcome::BothRights;
 use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::access::authorizer::{ALL_NAMES, Authorizer, EVERYBODY};
+use crate::access::authorizer::{ALL_NAMES, ANY_ENDING, Authorizer, EVERYBODY};
 use crate::access::hosts::Hosts;
 use crate::side::BySide;
-
-/// A prefix with this ending stands for all names with that prefix which no longer pattern matches.
-const ANY_ENDING: char = '\0';
 
 /// Positions in [`Names`].
 pub(super) type Run = Range<usize>;

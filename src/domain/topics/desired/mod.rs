@@ -15,8 +15,8 @@ pub use self::refusals::{another_source, belongs_to_its_owner, may_be_mirrored, 
 pub use self::topic_set::{Hold, RefusedPartitions, TopicEntry, TopicGate, TopicSet};
 pub(crate) use self::values::items;
 pub use self::values::{
-    ConfigChange, SourceConfigs, Values, is_copied, max_message_bytes, never_copied,
-    timestamp_limits, tombstones_kept,
+    ConfigChange, MAX_MESSAGE_BYTES, SourceConfigs, Values, is_copied, max_message_bytes,
+    never_copied, timestamp_limits, tombstones_kept,
 };
 
 #[cfg(test)]

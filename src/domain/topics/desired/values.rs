@@ -26,7 +26,7 @@ pub(super) const TIMESTAMP_LIMITS: [&str; 3] = [
     "message.timestamp.difference.max.ms",
 ];
 
-pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
 /// True for a config that truemirror copies, unless it holds the config.
 pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {

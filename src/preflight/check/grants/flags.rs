@@ -67,6 +67,8 @@ pub struct GrantOptions {
     pub(super) principal: Option<String>,
     pub(super) admin_file: Option<String>,
     pub(super) is_for_strimzi: bool,
+    /// `--for switch` was given, as in the steps of `init --migration`. A pair alone does not set it.
+    pub(super) is_for_migration: bool,
 }
 
 impl GrantOptions {
@@ -91,6 +93,7 @@ impl GrantOptions {
             principal: flags.principal.clone(),
             admin_file: flags.admin_config.clone(),
             is_for_strimzi: flags.strimzi,
+            is_for_migration: flags.work.contains(&GrantPurpose::Switch),
         }
     }
 

@@ -11,17 +11,21 @@ use std::path::Path;
 
 use futures::future::join_all;
 use serde::Serialize;
-use truemirror_config::Config;
+use truemirror_config::{Config, Scope};
 use truemirror_domain::address::Address;
 use truemirror_domain::side::Side;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
-use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
+use truemirror_kafka::admin::acls::AclSupport;
+use truemirror_kafka::admin::default_access::DefaultAccess;
+use truemirror_kafka::admin::permissions::{CLUSTER_ACTION, DESCRIBE};
 use truemirror_kafka::cluster::tools::{Grantee, Tools, admin_file, quoted};
 
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
+pub(super) use self::observed::allowed_operations;
 pub(super) use self::rights::{Kind, Rights};
+pub(super) use self::table::required;
 pub use self::table::{RIGHTS, Resource, Right, When};
 use super::Sites;
 use crate::survey::{self, Connected};
@@ -177,13 +181,16 @@ pub(super) async fn lacking(
         return scripts;
     }
 
-    for account in accounts(config, options.extras, reached) {
+    for mut account in accounts(config, options.extras, reached) {
         // With IAM there are no commands, and the rows name the missing rights.
         if !account.tools().has_iam()
             && let Some(connected) = connection(reached, &account)
         {
             let missing = observed::missing(connected, &account.rights).await;
-            if !missing.is_empty() {
+            if !missing.is_empty() && observed::acl_support(connected).await == AclSupport::Acls {
+                if observed::default_access(connected).await == DefaultAccess::Open {
+                    account.rights = missing.clone();
+                }
                 scripts.push(Script {
                     missing,
                     shortcut: shortcut(sites, &account, options),
@@ -283,11 +290,84 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     Grants { notes, ..grants }
 }
 
+/// Adds Describe on all topics of a source, so that `status` can name a topic that a moving group
+/// reads and that is not mirrored. If that could lock out other clients, returns the command as a
+/// comment instead.
+async fn reveal_all_topics(
+    config: &Config,
+    account: &mut Account<'_>,
+    options: &GrantOptions,
+    connected: Option<&Connected>,
+) -> Vec<String> {
+    let on_topics = account.rights.of(Kind::Topic);
+    if on_topics.iter().any(|(scope, _)| **scope == Scope::All) {
+        return Vec::new();
+    }
+
+    let is_closed = match connected {
+        _ if account.tools().has_iam() => true,
+        Some(connected) => observed::are_topics_closed(connected).await,
+        None => false,
+    };
+    if is_closed {
+        account.rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+        return Vec::new();
+    }
+
+    let mut optional = Account {
+        endpoint: account.endpoint,
+        rights: Rights::default(),
+    };
+    optional.rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+
+    let purpose = "To let truemirror name the topics that it does not mirror, also run this, unless \
+                   the cluster has allow.everyone.if.no.acl.found=true:";
+    let lines = [purpose.to_owned()].into_iter();
+    let lines = lines.chain(Script::new(config, &optional, options).commands);
+    lines.map(|line| format!("# {line}")).collect()
+}
+
+/// Leaves out the permissions that the cluster cannot take as ACLs, or not without harm. Returns the
+/// note about that.
+async fn fit_to_cluster(connected: &Connected, account: &mut Account<'_>) -> Option<String> {
+    let cluster = account.cluster();
+    match observed::acl_support(connected).await {
+        AclSupport::Acls => {}
+        AclSupport::NoAuthorizer => {
+            account.rights = Rights::default();
+            return Some(format!("{cluster} has no authorizer and needs no ACLs"));
+        }
+        AclSupport::NoApi => {
+            let rights = std::mem::take(&mut account.rights).in_words().join("\n  ");
+            return Some(format!(
+                "{cluster} does not support ACL requests, so grant these permissions with its \
+                 operator's tools:\n  {rights}"
+            ));
+        }
+    }
+
+    let missing = observed::missing(connected, &account.rights).await;
+    if observed::default_access(connected).await == DefaultAccess::Open {
+        account.rights = missing;
+        return Some(format!(
+            "{cluster} allows everyone to use a resource without ACLs, so only the missing \
+             permissions are printed: further ACLs would lock out other clients"
+        ));
+    }
+    missing.is_empty().then(|| {
+        format!(
+            "no permissions are missing on {cluster}. If it has \
+             allow.everyone.if.no.acl.found=true, do not run its commands: they would lock out \
+             other clients"
+        )
+    })
+}
+
 /// The script or a note for each cluster.
 async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>) -> Grants {
     let mut scripts = Vec::new();
     let mut notes = Vec::new();
-    for account in accounts(config, options.extras, reached) {
+    for mut account in accounts(config, options.extras, reached) {
         if options
             .side
             .is_some_and(|side| side != account.endpoint.side)
@@ -296,31 +376,29 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
         }
 
         let cluster = account.cluster();
-        let commands = Script::new(config, &account, options).commands;
-        if account.tools().has_iam() {
-            notes.push(policy_note(&cluster, &commands));
-            continue;
+        let connected = connection(reached, &account);
+        let mut comments = Vec::new();
+        if options.is_for_migration && account.endpoint.side == Side::Source {
+            comments = reveal_all_topics(config, &mut account, options, connected).await;
         }
 
-        if let Some(connected) = connection(reached, &account) {
-            if observed::has_no_authorizer(connected).await {
-                notes.push(format!("{cluster} has no authorizer and needs no ACLs"));
+        if account.tools().has_iam() {
+            notes.push(policy_note(
+                &cluster,
+                &Script::new(config, &account, options).commands,
+            ));
+            continue;
+        }
+        if let Some(connected) = connected {
+            notes.extend(fit_to_cluster(connected, &mut account).await);
+            if account.rights.is_empty() {
                 continue;
-            }
-            if observed::missing(connected, &account.rights)
-                .await
-                .is_empty()
-            {
-                notes.push(format!(
-                    "no permissions are missing on {cluster}. If it has \
-                     allow.everyone.if.no.acl.found=true, do not run its commands: they would lock \
-                     out other clients"
-                ));
             }
         }
 
         if !options.is_for_strimzi {
-            scripts.push(commands.join("\n"));
+            let commands = Script::new(config, &account, options).commands;
+            scripts.push([commands, comments].concat().join("\n"));
             continue;
         }
 

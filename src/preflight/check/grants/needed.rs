@@ -142,12 +142,8 @@ struct Direction<'c> {
 impl Direction<'_> {
     fn add_rights(&self, side: Side, rights: &mut Rights) {
         for right in RIGHTS.iter().filter(|right| self.needs(right.when)) {
-            let operations = match side {
-                Side::Source => right.source,
-                Side::Destination => right.destination,
-            };
             let (kind, scopes) = self.resolve(right.on, side);
-            rights.add(kind, &scopes, operations);
+            rights.add(kind, &scopes, right.at(side));
         }
     }
 

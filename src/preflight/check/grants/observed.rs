@@ -1,22 +1,27 @@
 //! Reads the version, the authorizer and the present rights of a cluster, on which its script
 //! depends. Must not decide which rights are needed.
 
+use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_config::Scope;
+use truemirror_domain::access::authorizer::Acls;
+use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::read_only::rule;
+use truemirror_kafka::admin::acls::AclSupport;
+use truemirror_kafka::admin::default_access::{AccessProbe, DefaultAccess};
 use truemirror_kafka::admin::permissions::{
     ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
 };
 use truemirror_kafka::admin::{acls, describe_groups};
 use truemirror_kafka::consumer_groups::configs::knows_group_configs;
-use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::needed::Version;
 use super::rights::{Kind, Rights};
-use crate::survey::Connected;
+use crate::survey::{Connected, SurveyError};
 
 /// The version of the oldest broker.
 pub(super) fn version(connected: &Connected) -> Version {
@@ -34,12 +39,65 @@ pub(super) fn version(connected: &Connected) -> Version {
     versions.min().unwrap_or_default()
 }
 
-/// True if the cluster says that it has no authorizer. Kafka's tool fails there.
-pub(super) async fn has_no_authorizer(connected: &Connected) -> bool {
+/// Kafka's tool fails on a cluster without ACLs.
+pub(super) async fn acl_support(connected: &Connected) -> AclSupport {
+    match connected.any().await {
+        Ok(connection) => acls::acl_support(&connection, connected.time_limit).await,
+        Err(_) => AclSupport::Acls,
+    }
+}
+
+/// If the ACLs are hidden, a grant for all groups can make a closed cluster look open. Its script
+/// then has the missing permissions, which reveal the ACLs.
+pub(super) async fn default_access(connected: &Connected) -> DefaultAccess {
+    let rules = connected.acls().await.ok().flatten().unwrap_or_default();
+    let access = connected.reader().default_access(&Acls::new(&rules)).await;
+    access.unwrap_or(DefaultAccess::Unknown)
+}
+
+/// True if an ACL for all topics is proved to lock nobody out.
+pub(super) async fn are_topics_closed(connected: &Connected) -> bool {
     let Ok(connection) = connected.any().await else {
         return false;
     };
-    acls::has_no_authorizer(&connection, connected.time_limit).await
+    let probe = AccessProbe {
+        cluster: &connected.cluster,
+        connection: &connection,
+        timeout: connected.time_limit,
+    };
+    probe.hides_unnamed_topics().await.unwrap_or(false)
+        || default_access(connected).await == DefaultAccess::Closed
+}
+
+/// The allowed operations of each topic or group, one bit per code. Leaves out the names for which
+/// no broker tells them.
+pub(in crate::check) async fn allowed_operations(
+    connected: &Connected,
+    kind: Kind,
+    names: &[Arc<str>],
+) -> Result<BTreeMap<Arc<str>, i32>, SurveyError> {
+    let unanswered = |error: RequestError| SurveyError::new(chain(&error).to_string(), "");
+    if kind == Kind::Topic {
+        let connection = connected.any().await?;
+        return allowed(&connection, names, connected.time_limit)
+            .await
+            .map_err(unanswered);
+    }
+
+    // Every broker shows a missing Describe, and the coordinator all operations.
+    let describe = |connection| describe_groups(connection, names, connected.time_limit);
+    let mut by_group = BTreeMap::new();
+    for (_, response) in connected.on_each_broker(describe).await {
+        for group in response.map_err(unanswered)? {
+            let bits = match ErrorCode(group.error_code) {
+                ErrorCode::GROUP_AUTHORIZATION_FAILED => 0,
+                ErrorCode::NONE => group.authorized_operations,
+                _ => continue,
+            };
+            by_group.insert(group.group_id.as_str().into(), bits);
+        }
+    }
+    Ok(by_group)
 }
 
 /// The rights that the cluster shows to be missing.
@@ -74,7 +132,7 @@ async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mu
         .iter()
         .map(|name| connected.cluster.view().prefix().copy(name))
         .collect();
-    let rights = allowed(&connection, &names, connected.time_limit).await;
+    let rights = allowed_operations(connected, Kind::Topic, &names).await;
     let mut rights = rights.unwrap_or_default();
 
     // A write fence hides Write, and no grant helps against it.
@@ -95,33 +153,26 @@ async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mu
     }
 }
 
-/// Every broker shows a missing Describe, and the coordinator also a missing Read.
+/// Looks only at Read and Describe, because older brokers do not report the other operations.
 async fn find_on_groups(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
     if needed.is_empty() {
         return;
     }
 
     let names = examples(needed);
-    let describe = |connection| describe_groups(connection, &names, connected.time_limit);
-    let responses = connected.on_each_broker(describe).await.into_iter();
+    let rights = allowed_operations(connected, Kind::Group, &names).await;
+    let rights = rights.unwrap_or_default();
 
-    for group in responses.flat_map(|(_, groups)| groups.unwrap_or_default()) {
-        let place = names
-            .iter()
-            .position(|name| **name == *group.group_id.as_str());
-        let Some((scope, operations)) = place.and_then(|place| needed.get(place)) else {
-            continue;
+    for (name, (scope, operations)) in names.iter().zip(needed) {
+        // Read implies Describe.
+        let operation = if operations.contains(&READ) {
+            READ
+        } else {
+            DESCRIBE
         };
-
-        let needs_read = operations.contains(&READ);
-        let operation = match ErrorCode(group.error_code) {
-            // Read would imply Describe.
-            ErrorCode::GROUP_AUTHORIZATION_FAILED if needs_read => READ,
-            ErrorCode::GROUP_AUTHORIZATION_FAILED => DESCRIBE,
-            ErrorCode::NONE if needs_read && lacks(group.authorized_operations, READ) => READ,
-            _ => continue,
-        };
-        missing.add(Kind::Group, from_ref(*scope), &[operation]);
+        if rights.get(name).is_some_and(|bits| lacks(*bits, operation)) {
+            missing.add(Kind::Group, from_ref(*scope), &[operation]);
+        }
     }
 }
 

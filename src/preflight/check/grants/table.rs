@@ -1,9 +1,10 @@
 //! The table of all rights. `check --grants` reads it, and `tests/repository/packaging/generated.rs`
 //! writes the tables of the manual and of the Helm chart from it. Must not know a configuration.
 
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{
-    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ORIGINAL,
-    Operation, READ, WRITE,
+    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, COPY, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS,
+    ORIGINAL, Operation, READ, WRITE,
 };
 
 /// The operations that a mirror needs on a resource, at each of its clusters.
@@ -13,6 +14,23 @@ pub struct Right {
     pub on: Resource,
     pub source: &'static [Operation],
     pub destination: &'static [Operation],
+}
+
+impl Right {
+    pub(in crate::check) const fn at(&self, side: Side) -> &'static [Operation] {
+        match side {
+            Side::Source => self.source,
+            Side::Destination => self.destination,
+        }
+    }
+}
+
+/// The operations of one cell of the table.
+pub(in crate::check) fn required(when: When, on: Resource, side: Side) -> Vec<Operation> {
+    let rows = RIGHTS
+        .iter()
+        .filter(|right| right.when == when && right.on == on);
+    rows.flat_map(|right| right.at(side)).copied().collect()
 }
 
 /// The work that needs a right.
@@ -69,18 +87,6 @@ pub enum Resource {
     AllTransactionalIds,
     Cluster,
 }
-
-/// On a topic at the destination. DeleteRecords needs `Delete`, and CreatePartitions needs `Alter`.
-const COPY: &[Operation] = &[
-    CREATE,
-    WRITE,
-    READ,
-    DELETE,
-    DESCRIBE,
-    ALTER,
-    ALTER_CONFIGS,
-    DESCRIBE_CONFIGS,
-];
 
 /// On a topic that truemirror creates for itself.
 const OWN_TOPIC: &[Operation] = &[CREATE, WRITE, READ, DESCRIBE];

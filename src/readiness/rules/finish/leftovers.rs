@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::own_principals::ANONYMOUS;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
@@ -26,9 +27,6 @@ use super::rescued::needed_records;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::size_limits::RaisedLimits;
 use crate::rules::words::in_words;
-
-/// Every client without authentication has this principal, so its ACLs are not truemirror's.
-const ANONYMOUS: &str = "User:ANONYMOUS";
 
 #[derive(Default)]
 struct Script {
@@ -342,7 +340,7 @@ fn add_own_acls(facts: &MirrorFacts<'_>, script: &mut Script, cluster: &ClusterF
     let own = principal_on(cluster);
     let on_either = [facts.source, facts.destination].map(principal_on);
 
-    // A mirror that copies all ACLs also copies those of its principal on the other cluster.
+    // Older versions also copied the ACLs of truemirror's principal on the other cluster.
     let copied = facts.copied_acls();
     let rules: Vec<_> = acls_of(cluster)
         .filter(|rule| {

@@ -186,11 +186,6 @@ fn whatever_would_keep_a_switch_from_completing_is_not_ready() {
             &["obstacle configs-rejected"],
         ),
         (
-            "a failed ACL sync",
-            |scene| scene.note_lasting(Kind::JobFailed, None, Some(JobName::Acls.name())),
-            &["obstacle sync-failed"],
-        ),
-        (
             "more partitions on the standby",
             |scene| {
                 scene.add_topic(Destination, "orders", 2);

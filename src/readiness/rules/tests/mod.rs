@@ -5,5 +5,6 @@ mod finish;
 mod groups;
 mod logs;
 mod moved_topics;
+mod restrictions;
 mod scene;
 mod unmirrored;

@@ -1,0 +1,156 @@
+//! Finds out whether a cluster allows everybody to use a resource without ACLs, and words the
+//! advice for such a cluster. Must not create an ACL.
+//!
+//! Brokers hide the value of `allow.everyone.if.no.acl.found`, so truemirror asks for a resource
+//! that has no ACL. A denial proves that the cluster is closed. A success proves that it is open
+//! only if another request is denied, because a superuser may do everything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::DescribeTransactionsRequest;
+use truemirror_domain::access::acls::{AclRule, PatternType, ResourceType};
+use truemirror_domain::access::authorizer::Acls;
+use truemirror_domain::topics::read_only::denied_of_cluster;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::acls::may_describe_group;
+use super::describe_cluster;
+use super::errors::AdminError;
+use super::permissions::{Visibility, visibility};
+use crate::cluster::Cluster;
+use crate::cluster::tools::{PREFIXED, Tools};
+use crate::network::connection::Connection;
+
+/// A name that no resource has, and that is unlikely to begin with the prefix of an ACL.
+const UNUSED_NAME: &str = "--truemirror-probe";
+
+/// truemirror asks for so many topics with ACLs, to find one that it is denied.
+const GUARDED_TOPICS: usize = 100;
+
+/// What a cluster allows on a resource without ACLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DefaultAccess {
+    Closed,
+    Open,
+    /// truemirror may use such a resource, but perhaps only because it is a superuser.
+    OpenUnlessSuperuser,
+    /// There is no resource without ACLs to ask for.
+    Unknown,
+}
+
+/// The requests to one broker.
+pub struct AccessProbe<'c> {
+    pub cluster: &'c Cluster,
+    pub connection: &'c Connection,
+    pub timeout: Duration,
+}
+
+impl AccessProbe<'_> {
+    /// `acls` are all ACLs of the cluster.
+    pub async fn default_access(&self, acls: &Acls) -> Result<DefaultAccess, AdminError> {
+        Ok(match self.may_use_unguarded_resource(acls).await? {
+            None => DefaultAccess::Unknown,
+            Some(false) => DefaultAccess::Closed,
+            Some(true) if self.is_denied_anything(acls).await? => DefaultAccess::Open,
+            Some(true) => DefaultAccess::OpenUnlessSuperuser,
+        })
+    }
+
+    /// True if the cluster hides a topic that no ACL names. It is closed then, or an ACL for all
+    /// topics exists, so that a further one locks nobody out. Needs no permission.
+    pub async fn hides_unnamed_topics(&self) -> Result<bool, AdminError> {
+        self.hides_any(&[self.unused_topic()]).await
+    }
+
+    async fn may_use_unguarded_resource(&self, acls: &Acls) -> Result<Option<bool>, AdminError> {
+        if !acls.guards(ResourceType::Group, UNUSED_NAME) {
+            let group = UNUSED_NAME.into();
+            let is_allowed = may_describe_group(self.connection, &group, self.timeout).await?;
+            return Ok(Some(is_allowed));
+        }
+        if !acls.guards(ResourceType::Topic, &self.unused_topic()) {
+            return Ok(Some(!self.hides_unnamed_topics().await?));
+        }
+
+        let has_api = self.connection.version_of::<DescribeTransactionsRequest>();
+        if acls.guards(ResourceType::TransactionalId, UNUSED_NAME) || has_api.is_err() {
+            return Ok(None);
+        }
+        let request =
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![text(UNUSED_NAME)]);
+        let response = self.connection.call(&request, self.timeout).await?;
+        Ok(response.transaction_states.first().map(|state| {
+            ErrorCode(state.error_code) != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        }))
+    }
+
+    /// True proves that truemirror is not a superuser.
+    async fn is_denied_anything(&self, acls: &Acls) -> Result<bool, AdminError> {
+        let cluster = describe_cluster(self.connection, self.timeout).await?;
+        if !denied_of_cluster(cluster.cluster_authorized_operations).is_empty() {
+            return Ok(true);
+        }
+
+        let guarded = acls.of_type(ResourceType::Topic);
+        let names: BTreeSet<_> = guarded.map(|rule| &rule.resource_name).collect();
+        let names = Vec::from_iter(names.into_iter().take(GUARDED_TOPICS).cloned());
+        self.hides_any(&names).await
+    }
+
+    async fn hides_any(&self, topics: &[Arc<str>]) -> Result<bool, AdminError> {
+        let answers = visibility(self.connection, topics, self.timeout).await?;
+        Ok(answers.values().any(|answer| *answer == Visibility::Hidden))
+    }
+
+    fn unused_topic(&self) -> Arc<str> {
+        self.cluster.view().prefix().copy(UNUSED_NAME)
+    }
+}
+
+/// What to grant before the resources of these ACLs get their first ACL. Each command names at most
+/// `most_names` resources.
+pub fn first_acl_advice(tools: &Tools, rules: &BTreeSet<AclRule>, most_names: usize) -> String {
+    let mut by_command: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+    let mut has_other_resources = false;
+    for rule in rules {
+        let flag = match rule.resource_type {
+            ResourceType::Topic => "--topic",
+            ResourceType::Group => "--group",
+            ResourceType::TransactionalId => "--transactional-id",
+            ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => {
+                has_other_resources = true;
+                continue;
+            }
+        };
+        let names = by_command.entry((flag, rule.pattern_type)).or_default();
+        names.insert(&rule.resource_name);
+    }
+
+    let mut lines = Vec::new();
+    if has_other_resources {
+        lines.push(
+            "select only TOPIC, GROUP and TRANSACTIONAL_ID in mirror.acls.include, or first grant \
+             the administrators, the brokers and truemirror access to the other resources"
+                .to_owned(),
+        );
+    }
+    if !by_command.is_empty() {
+        lines.push(format!(
+            "first grant access to the clients that already use these resources on {}, and then \
+             to truemirror, which keeps the access that it has now:",
+            tools.name()
+        ));
+    }
+    for ((flag, pattern_type), names) in by_command {
+        let names = names.into_iter().take(most_names);
+        let mut resources: Vec<&str> = names.flat_map(|name| [flag, name]).collect();
+        if pattern_type == PatternType::Prefixed {
+            resources.extend(PREFIXED);
+        }
+        lines.push(tools.grant(&["All"], &resources));
+    }
+    lines.join("\n")
+}

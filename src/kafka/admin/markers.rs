@@ -1,0 +1,66 @@
+//! Finds out whether truemirror may write control records on a cluster. Must not write one to a
+//! log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::types::{ProducerEpoch, ProducerId};
+use truemirror_wire::api::txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+use truemirror_wire::error_code::ErrorCode;
+
+use super::describe_cluster;
+use super::permissions::{CLUSTER_ACTION, missing};
+use crate::network::connection::{Connection, RequestError};
+
+/// A broker's answer to WriteTxnMarkers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerAccess {
+    Allowed,
+    Denied,
+    Unsupported,
+}
+
+/// `topic` need not exist.
+pub async fn marker_access(
+    connection: &Connection,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<MarkerAccess, RequestError> {
+    if connection.version_of::<WriteTxnMarkersRequest>().is_err() {
+        return Ok(MarkerAccess::Unsupported);
+    }
+    if let Ok(cluster) = describe_cluster(connection, timeout).await
+        && missing(cluster.cluster_authorized_operations, &[CLUSTER_ACTION]).is_empty()
+    {
+        return Ok(MarkerAccess::Allowed);
+    }
+
+    // Brokers list rights only to users with Describe, and their versions differ in the right that
+    // they require, so the request itself is the test. Brokers check the right before they look for
+    // the partition. This marker names a partition that cannot exist, so it reaches no log.
+    let marker = WritableTxnMarker {
+        producer_id: ProducerId(0),
+        producer_epoch: ProducerEpoch(0),
+        topics: vec![WritableTxnMarkerTopic {
+            name: Arc::clone(topic),
+            partition_indexes: vec![i32::MAX],
+        }],
+        ..WritableTxnMarker::default()
+    };
+    let request = WriteTxnMarkersRequest {
+        markers: vec![marker],
+    };
+    let response = connection.call(&request, timeout).await?;
+
+    let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+    let mut results = topics.flat_map(|topic| &topic.partitions);
+    let is_denied =
+        results.any(|result| result.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    Ok(if is_denied {
+        MarkerAccess::Denied
+    } else {
+        MarkerAccess::Allowed
+    })
+}

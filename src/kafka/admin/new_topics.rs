@@ -1,0 +1,148 @@
+//! The topics that truemirror creates: what each one wants, and what it can do without. Must not
+//! decide when a topic is created.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::warn;
+use truemirror_domain::state_topic::values::{new_configs, new_replicas, required_keys};
+use truemirror_domain::topics::desired::{
+    HeldRule, MAX_MESSAGE_BYTES, Policy, SourceConfigs, Values, creation, held_configs,
+    missing_holds,
+};
+use truemirror_domain::types::TopicId;
+
+use super::configs::{Configs, effective};
+use super::errors::AdminError;
+use super::negotiation::{KnownBatchLimit, Negotiator, WantedTopic};
+use super::topics::{NewTopic, create_topic};
+use crate::network::connection::Connection;
+
+/// What a tenant can do if a policy rejects a topic that truemirror must create.
+pub const POLICY_ADVICE: &str = "ask the cluster's operator to allow this in its policy \
+                                 (create.topic.policy.class.name, alter.config.policy.class.name)";
+
+/// The facts that decide about the new copy of a topic.
+pub struct NewCopy<'a> {
+    pub name: &'a Arc<str>,
+    pub partitions: i32,
+    pub source: &'a SourceConfigs,
+    /// The configs of any destination topic, for the broker defaults that they reveal.
+    pub defaults: &'a Configs,
+    pub is_excluded: &'a (dyn Fn(&str) -> bool + Sync),
+    pub replication_factor: i16,
+    pub fewest_replicas: i16,
+    /// The configs of tiered storage that the copy gets.
+    pub tiering: Values,
+}
+
+impl NewCopy<'_> {
+    /// The overrides that the copy starts with. Some depend on the version of the brokers. With
+    /// those too, the first hold needs no request of its own.
+    pub fn overrides(&self) -> BTreeMap<Arc<str>, HeldRule> {
+        let in_all_versions = held_configs(&self.source.effective, &Values::new());
+        let mut overrides = held_configs(&self.source.effective, &effective(self.defaults));
+        overrides.retain(|key, _| in_all_versions.contains_key(key) || !(self.is_excluded)(key));
+        overrides
+    }
+
+    pub fn wanted(&self) -> WantedTopic {
+        let policy = Policy {
+            config_exclude: self.is_excluded,
+            replication_factor: self.replication_factor,
+        };
+        let mut overrides = self.overrides();
+        overrides.retain(|key, _| !(self.is_excluded)(key));
+
+        let mut configs = creation(self.partitions, self.source, policy).configs;
+        configs.extend(
+            overrides
+                .iter()
+                .map(|(key, rule)| (Arc::clone(key), rule.value())),
+        );
+        configs.extend(self.tiering.clone());
+
+        let entries = self.defaults.iter();
+        let inherited: Values = entries
+            .filter_map(|(key, entry)| Some((Arc::clone(key), entry.default.clone()?)))
+            .collect();
+        let missing = missing_holds(&overrides, &inherited).into_iter();
+
+        WantedTopic {
+            topic: NewTopic {
+                name: Arc::clone(self.name),
+                partitions: self.partitions,
+                replication_factor: self.replication_factor,
+                configs: configs.into_iter().collect(),
+            },
+            required: missing
+                .map(|(key, _)| key)
+                .filter(|key| &**key != MAX_MESSAGE_BYTES)
+                .collect(),
+            fewest_replicas: self.fewest_replicas,
+        }
+    }
+}
+
+impl WantedTopic {
+    /// A topic for truemirror's own data, which needs all of its configs but `max.message.bytes`.
+    pub fn own(topic: NewTopic) -> Self {
+        let keys = topic.configs.iter().map(|(key, _)| Arc::clone(key));
+        Self {
+            required: keys.filter(|key| &**key != MAX_MESSAGE_BYTES).collect(),
+            fewest_replicas: 1,
+            topic,
+        }
+    }
+
+    /// The state topic on a cluster with so many running `brokers`.
+    pub fn state_topic(
+        name: &str,
+        partitions: i32,
+        replication_factor: i16,
+        brokers: usize,
+    ) -> Self {
+        Self {
+            topic: NewTopic {
+                name: name.into(),
+                partitions,
+                replication_factor: new_replicas(replication_factor, brokers),
+                configs: new_configs(),
+            },
+            required: required_keys().map(Arc::from).collect(),
+            fewest_replicas: 1,
+        }
+    }
+
+    /// Creates a single topic. If the cluster rejects it, creates the closest match, and logs each
+    /// value that it has given up.
+    #[truemirror_host::boxed]
+    pub async fn create(
+        &self,
+        controller: &Connection,
+        timeout: Duration,
+    ) -> Result<TopicId, AdminError> {
+        let validate_only = false;
+        match create_topic(controller, &self.topic, validate_only, timeout).await {
+            Err(error) if error.blames_a_config() => {}
+            created => return created,
+        }
+
+        let negotiator = Negotiator {
+            connection: controller,
+            timeout,
+            known_limit: &KnownBatchLimit::default(),
+        };
+        let accepted = negotiator.new_topic(self).await?;
+        let topic_id = create_topic(controller, &accepted.topic, validate_only, timeout).await?;
+
+        for concession in accepted.concessions {
+            warn!(
+                topic = %self.topic.name,
+                "the cluster rejects a setting, so the topic was created with {concession}"
+            );
+        }
+        Ok(topic_id)
+    }
+}

@@ -1,0 +1,49 @@
+//! The row about broker settings that are stricter on the destination. Must not compare them:
+//! `domain::broker_limits` does.
+
+use truemirror_domain::broker_limits::{REMEDY, stricter_settings};
+use truemirror_domain::side::BySide;
+use truemirror_domain::topics::desired::Values;
+use truemirror_kafka::admin::effective;
+
+use super::report::CheckReport;
+use crate::survey::topics::{MirrorTopics, to_be_copied};
+use crate::survey::{MirrorClusters, Remedy};
+
+const CHECK: &str = "broker settings";
+
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    // No client would move to the destination.
+    if to_be_copied(planned).is_empty() {
+        return;
+    }
+
+    let label = clusters.mirror.name.as_str();
+    let mut configs = BySide::from_fn(|_| Values::new());
+    for connected in [clusters.source, clusters.destination] {
+        match connected.reader().broker_configs().await {
+            Ok(shown) => configs[connected.cluster.side()] = effective(&shown),
+            Err(cause) => {
+                let remedy = Remedy::grant(&connected.tools, &["DescribeConfigs"], &["--cluster"])
+                    .or("compare limits such as transaction.max.timeout.ms manually");
+                return report.warn(CHECK, label, format!("not compared: {cause}"), remedy);
+            }
+        }
+    }
+
+    let names = BySide {
+        source: clusters.source.name(),
+        destination: clusters.destination.name(),
+    };
+    let lines = stricter_settings(configs.as_ref(), names);
+    if lines.is_empty() {
+        let found = format!("no limit for clients is stricter on {}", names.destination);
+        report.ok(CHECK, label, found);
+    } else {
+        report.warn(CHECK, label, lines.join("; "), REMEDY);
+    }
+}

@@ -1,0 +1,358 @@
+//! Validates the configs of the mirrored topics with the functions of `run`: the overrides, the
+//! synced configs, and the final configs of a switch. Must not change a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::topics::configs::to_be_held;
+use truemirror_domain::topics::desired::{Creation, MAX_MESSAGE_BYTES};
+use truemirror_domain::topics::restoration::{Rejections, Restoration};
+use truemirror_kafka::admin::negotiation::{Concession, WantedTopic};
+use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
+use truemirror_kafka::admin::{AdminError, AlterMode, NewTopic};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_sync::configs::alter::alter;
+use truemirror_sync::configs::final_changes::{FinalChanges, Restorations, harmful_rejection};
+use truemirror_wire::error_code::ErrorCode;
+
+use super::cause::RowCause;
+use super::report::{CheckReport, some};
+use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, VALIDATED_AT_ONCE};
+use crate::survey::{MirrorClusters, Remedy};
+
+const CHECK: &str = "topic configs";
+const FINAL: &str = "final configs";
+
+/// By topic: a `max.message.bytes` below that of the source.
+pub(super) type BatchLimits = BTreeMap<Arc<str>, i64>;
+
+/// The destination's answers about one topic.
+#[derive(Default)]
+struct Answers {
+    concessions: Vec<Concession>,
+    /// The rejection of an override, without which the topic cannot be mirrored.
+    rejected_override: Option<AdminError>,
+    rejected_at_switch: Rejections,
+    /// Why a validation has no answer.
+    error: Option<AdminError>,
+}
+
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) -> BatchLimits {
+    // The rows about the brokers and the topics report an unreachable controller.
+    let Ok(connection) = clusters.destination.controller().await else {
+        return BatchLimits::new();
+    };
+    let validator = Validator {
+        clusters,
+        connection,
+    };
+
+    let mut validations = Vec::new();
+    for (name, topic) in planned.iter().filter(|(_, topic)| topic.is_mirrored()) {
+        let validator = &validator;
+        validations.push(async move { (Arc::clone(name), validator.one_topic(name, topic).await) });
+    }
+    let mut answers: BTreeMap<_, _> = stream::iter(validations)
+        .buffer_unordered(VALIDATED_AT_ONCE)
+        .collect()
+        .await;
+    if let Err(error) = validator.existing_topics(planned, &mut answers).await {
+        let found = format!(
+            "the configs of existing topics were not validated: {}",
+            chain(&error)
+        );
+        report.warn(CHECK, &clusters.mirror.name, found, "check again");
+    }
+
+    report_concessions(clusters, &answers, report);
+    report_rejections(clusters, planned, &answers, report);
+
+    let limits = answers.iter().flat_map(|(name, answers)| {
+        answers
+            .concessions
+            .iter()
+            .filter_map(|concession| match concession {
+                Concession::LowerBatchLimit { accepted, .. } => Some((Arc::clone(name), *accepted)),
+                Concession::FewerReplicas { .. } | Concession::LeftOut { .. } => None,
+            })
+    });
+    limits.collect()
+}
+
+struct Validator<'v> {
+    clusters: &'v MirrorClusters<'v>,
+    connection: Connection,
+}
+
+impl Validator<'_> {
+    fn is_excluded(&self, key: &str) -> bool {
+        self.clusters.mirror.topics.config_exclude.matches(key)
+    }
+
+    /// The validations that cannot share a request with other topics.
+    async fn one_topic(&self, name: &Arc<str>, topic: &Topic) -> Answers {
+        let mut answers = Answers {
+            concessions: topic.concessions.clone(),
+            ..Answers::default()
+        };
+
+        match (&topic.plan, &topic.restoration) {
+            (TopicPlan::Create { creation, .. }, Some(restoration)) => {
+                match self.final_configs_of_new(name, creation, restoration).await {
+                    Ok(rejections) => answers.rejected_at_switch = rejections,
+                    Err(error) => answers.error = Some(error),
+                }
+            }
+            (
+                TopicPlan::Keep {
+                    source,
+                    destination,
+                    known,
+                    ..
+                },
+                _,
+            ) => {
+                let mut missing =
+                    to_be_held(source, destination, known, |key| self.is_excluded(key));
+                let negotiator = self.clusters.destination.negotiator(&self.connection);
+                match negotiator
+                    .overrides(name, &destination.effective, &mut missing)
+                    .await
+                {
+                    Ok(concession) => answers.concessions.extend(concession),
+                    Err(error) if error.blames_a_config() => {
+                        answers.rejected_override = Some(error)
+                    }
+                    Err(error) => answers.error = Some(error),
+                }
+            }
+            _ => {}
+        }
+        answers
+    }
+
+    /// Kafka validates changes only for an existing topic. Until then, the closest question is
+    /// whether the destination would create the topic with its final configs.
+    async fn final_configs_of_new(
+        &self,
+        name: &Arc<str>,
+        creation: &Creation,
+        restoration: &Restoration,
+    ) -> Result<Rejections, AdminError> {
+        let mut configs = creation.configs.clone();
+        for (key, value) in restoration.changes() {
+            match value {
+                // The creation has found the cap already.
+                _ if &*key == MAX_MESSAGE_BYTES => None,
+                Some(value) => configs.insert(key, value),
+                None => configs.remove(&key),
+            };
+        }
+        if configs
+            .iter()
+            .all(|(key, value)| creation.configs.get(key) == Some(value))
+        {
+            return Ok(Rejections::new());
+        }
+
+        let wanted = WantedTopic {
+            topic: NewTopic {
+                name: Arc::clone(name),
+                partitions: creation.partitions,
+                replication_factor: creation.replication_factor,
+                configs: configs.into_iter().collect(),
+            },
+            required: BTreeSet::new(),
+            fewest_replicas: creation.replication_factor,
+        };
+        let negotiator = self.clusters.destination.negotiator(&self.connection);
+        let concessions = negotiator.new_topic(&wanted).await?.concessions.into_iter();
+
+        let rejections = concessions.filter_map(|concession| match concession {
+            Concession::LeftOut { key, cause, .. } => {
+                Some((key, format!("rejected with {cause}").into()))
+            }
+            Concession::FewerReplicas { .. } | Concession::LowerBatchLimit { .. } => None,
+        });
+        Ok(rejections.collect())
+    }
+
+    /// Validates the synced and the final configs of all existing copies.
+    async fn existing_topics(
+        &self,
+        planned: &MirrorTopics,
+        answers: &mut BTreeMap<Arc<str>, Answers>,
+    ) -> Result<(), AdminError> {
+        let mut changes = Vec::new();
+        let mut restorations = Restorations::new();
+        for (name, topic) in planned {
+            if let (TopicPlan::Keep { .. }, Some(restoration)) = (&topic.plan, &topic.restoration) {
+                restorations.insert(Arc::clone(name), restoration.clone());
+                changes.push((
+                    Arc::clone(name),
+                    topic.config_changes(&|key| self.is_excluded(key)),
+                ));
+            }
+        }
+        changes.retain(|(_, changes)| !changes.is_empty());
+
+        let timeout = self.clusters.destination.time_limit;
+        let synced = alter(&self.connection, &changes, AlterMode::ValidateOnly, timeout).await?;
+        for refused in synced.refused {
+            if let (key, Some(value)) = refused.change {
+                let cause = refused.refusal.to_string();
+                let of_topic = answers.entry(refused.topic).or_default();
+                of_topic
+                    .concessions
+                    .push(Concession::LeftOut { key, value, cause });
+            }
+        }
+
+        let requests = FinalChanges {
+            connection: self.connection.clone(),
+            timeout,
+        };
+        for (name, outcome) in requests.validate(&restorations).await? {
+            let of_topic = answers.entry(name).or_default();
+            match outcome {
+                Ok(rejections) => of_topic.rejected_at_switch = rejections,
+                Err(error) => of_topic.error = Some(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn report_concessions(
+    clusters: &MirrorClusters<'_>,
+    answers: &BTreeMap<Arc<str>, Answers>,
+    report: &mut CheckReport,
+) {
+    let source = clusters.source.name();
+    let destination = clusters.destination.name();
+
+    let concessions = answers.values().flat_map(|answers| &answers.concessions);
+    let left_out = concessions.filter_map(|concession| match concession {
+        Concession::LeftOut { key, .. } => Some(key.to_string()),
+        Concession::FewerReplicas { .. } | Concession::LowerBatchLimit { .. } => None,
+    });
+    let exclude = &clusters.mirror.topics.config_exclude;
+    let excluded = exclude.list_with(BTreeSet::from_iter(left_out));
+
+    for (name, answers) in answers {
+        for concession in &answers.concessions {
+            let (setting, remedy) = match concession {
+                Concession::FewerReplicas { .. } => (
+                    "replication factor".into(),
+                    format!("if the topic needs more replicas, {POLICY_ADVICE}"),
+                ),
+                Concession::LowerBatchLimit { .. } => (
+                    MAX_MESSAGE_BYTES.into(),
+                    format!(
+                        "a larger batch cannot be mirrored. To rule that out, lower \
+                         {MAX_MESSAGE_BYTES} on {source}"
+                    ),
+                ),
+                Concession::LeftOut { key, .. } => (
+                    Arc::clone(key),
+                    format!(
+                        "the topic is mirrored without this config. If it is not needed on \
+                         {destination}, set mirror.topics.config_exclude = {excluded}"
+                    ),
+                ),
+            };
+            let found = format!("{destination} accepts {name} only with {concession}");
+            let found = RowCause::Lowered(setting).at_topic(name, found);
+            report.warn(CHECK, &clusters.mirror.name, found, remedy);
+        }
+    }
+}
+
+fn report_rejections(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    answers: &BTreeMap<Arc<str>, Answers>,
+    report: &mut CheckReport,
+) {
+    let label = clusters.mirror.name.as_str();
+    let mut unanswered: Vec<(&Arc<str>, &AdminError)> = Vec::new();
+
+    for (name, answers) in answers {
+        if let Some(error) = &answers.rejected_override {
+            let found = format!("{name} cannot get its config overrides: {}", chain(error));
+            let remedy = format!("{POLICY_ADVICE}, or {}", clusters.exclusion([name]));
+            report.fail(CHECK, label, found, remedy);
+        }
+        if let Some(restoration) = planned
+            .get(name)
+            .and_then(|topic| topic.restoration.as_ref())
+        {
+            report_final_configs(
+                clusters,
+                name,
+                restoration,
+                &answers.rejected_at_switch,
+                report,
+            );
+        }
+
+        // A missing permission has its own row, and a running process may just have created the
+        // topic.
+        let has_known_cause = |error: &&AdminError| {
+            matches!(
+                error.code(),
+                Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::TOPIC_ALREADY_EXISTS)
+            )
+        };
+        let error = answers
+            .error
+            .as_ref()
+            .filter(|error| !has_known_cause(error));
+        unanswered.extend(error.map(|error| (name, error)));
+    }
+
+    if let Some((_, error)) = unanswered.first() {
+        let topics = Vec::from_iter(unanswered.iter().map(|(name, _)| name));
+        let found = format!(
+            "the configs of {} were not validated: {}",
+            some(&topics),
+            chain(*error)
+        );
+        report.warn(CHECK, label, found, "check again");
+    }
+}
+
+fn report_final_configs(
+    clusters: &MirrorClusters<'_>,
+    name: &Arc<str>,
+    restoration: &Restoration,
+    rejections: &Rejections,
+    report: &mut CheckReport,
+) {
+    let label = clusters.mirror.name.as_str();
+    let destination = clusters.destination.name();
+
+    if let Some(mismatch) = restoration.harmful_rejection(rejections) {
+        let reason = harmful_rejection(&clusters.source.tools, destination, name, &mismatch);
+        let found = format!("a switch would be aborted: {reason}");
+        let found = RowCause::NotRestored(mismatch.key).at_topic(name, found);
+        return report.fail(FINAL, label, found, Remedy::in_finding());
+    }
+
+    let mismatches = restoration.mismatches(&restoration.outcome(rejections), rejections);
+    for mismatch in mismatches {
+        // A lower `max.message.bytes` has its row among the concessions.
+        if rejections.contains_key(&mismatch.key) && &*mismatch.key != MAX_MESSAGE_BYTES {
+            let found = format!("after a switch, {name} would have {mismatch}");
+            let found = RowCause::NotRestored(mismatch.key).at_topic(name, found);
+            let remedy = format!("if the applications need that value, {POLICY_ADVICE}");
+            report.warn(FINAL, label, found, remedy);
+        }
+    }
+}

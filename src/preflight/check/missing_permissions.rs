@@ -1,0 +1,240 @@
+//! Compares the table of permissions with what the brokers allow on the topics and groups that
+//! exist. Must not decide which operations are needed: `grants::table` does.
+
+use std::collections::BTreeMap;
+use std::slice::from_ref;
+use std::sync::Arc;
+
+use truemirror_domain::side::Side;
+use truemirror_kafka::admin::permissions::{
+    ALTER, CREATE, DESCRIBE_CONFIGS, Operation, WRITE, lacks, operation_names,
+};
+
+use super::DESTINATION;
+use super::cause::{Observation, RowCause};
+use super::grants::{Kind, Resource, When, allowed_operations, required};
+use super::report::{CheckReport, some};
+use crate::survey::topics::{MirrorTopics, TopicPlan};
+use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
+
+/// The operations that truemirror needs on some resources of a cluster.
+struct Requirement<'r> {
+    check: &'static str,
+    cluster: &'r Connected,
+    kind: Kind,
+    names: &'r [Arc<str>],
+    operations: Vec<Operation>,
+    /// Without only these operations, mirroring still works.
+    optional: &'r [Operation],
+}
+
+impl<'r> Requirement<'r> {
+    /// What every mirror needs on a resource. The validation of a creation tests Create.
+    fn new(
+        check: &'static str,
+        cluster: &'r Connected,
+        on: Resource,
+        names: &'r [Arc<str>],
+    ) -> Self {
+        let mut operations = required(When::Always, on, cluster.cluster.side());
+        operations.retain(|operation| *operation != CREATE);
+
+        Self {
+            check,
+            cluster,
+            kind: if on == Resource::Groups {
+                Kind::Group
+            } else {
+                Kind::Topic
+            },
+            names,
+            operations,
+            optional: &[],
+        }
+    }
+
+    /// Resources with the same missing operations share a row.
+    async fn add_rows(&self, label: &str, report: &mut CheckReport) {
+        let Self { check, cluster, .. } = *self;
+        if self.names.is_empty() {
+            return;
+        }
+        let allowed = match allowed_operations(cluster, self.kind, self.names).await {
+            Ok(allowed) => allowed,
+            Err(error) => {
+                let found = RowCause::RightsUnknown.observed(error.found);
+                return report.fail(check, label, found, cluster.see_log());
+            }
+        };
+
+        let mut by_missing: BTreeMap<Vec<&str>, Vec<&Arc<str>>> = BTreeMap::new();
+        for (name, bits) in &allowed {
+            let missing = self
+                .operations
+                .iter()
+                .filter(|operation| lacks(*bits, **operation));
+            let missing = Vec::from_iter(missing.map(|operation| operation.name));
+            if !missing.is_empty() {
+                by_missing.entry(missing).or_default().push(name);
+            }
+        }
+
+        let (flag, noun) = match self.kind {
+            Kind::Group => ("--group", "groups"),
+            _ => ("--topic", "topics"),
+        };
+        if by_missing.is_empty() {
+            let operations = operation_names(&self.operations).join(", ");
+            report.ok(
+                check,
+                label,
+                format!("{operations}; {noun}: {}", self.names.len()),
+            );
+        }
+
+        let optional = operation_names(self.optional);
+        for (missing, names) in by_missing {
+            let text = format!(
+                "{} is missing for {} on {}",
+                missing.join(", "),
+                some(&names),
+                cluster.name()
+            );
+            let is_mirrored_topic = self.kind == Kind::Topic && label != DESTINATION;
+            let found = Observation {
+                subject: names
+                    .first()
+                    .filter(|_| is_mirrored_topic)
+                    .map(|name| Arc::clone(name)),
+                ..text.into()
+            };
+            let remedy = Remedy::with_grant(
+                &cluster.tools,
+                cluster.tools.grant_each(&missing, flag, &names),
+            );
+
+            if missing.iter().all(|operation| optional.contains(operation)) {
+                report.warn(check, label, found, remedy);
+            } else {
+                report.fail(check, label, found, remedy);
+            }
+        }
+    }
+}
+
+pub(super) async fn state_topic(
+    name: &Arc<str>,
+    destination: &Connected,
+    report: &mut CheckReport,
+) {
+    const CHECK: &str = "state topic permissions";
+
+    let requirement = Requirement {
+        optional: &[DESCRIBE_CONFIGS],
+        ..Requirement::new(CHECK, destination, Resource::StateTopic, from_ref(name))
+    };
+    requirement.add_rows(DESTINATION, report).await;
+}
+
+pub(super) async fn groups(
+    clusters: &MirrorClusters<'_>,
+    names: &[Arc<str>],
+    report: &mut CheckReport,
+) {
+    Requirement::new(
+        "group permissions",
+        clusters.destination,
+        Resource::Groups,
+        names,
+    )
+    .add_rows(&clusters.mirror.name, report)
+    .await;
+}
+
+/// `names` are the selected topics.
+pub(super) async fn topics(
+    clusters: &MirrorClusters<'_>,
+    names: &[Arc<str>],
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    const ON_DESTINATION: &str = "destination permissions";
+    let label = clusters.mirror.name.as_str();
+
+    Requirement::new(
+        "source permissions",
+        clusters.source,
+        Resource::Topics,
+        names,
+    )
+    .add_rows(label, report)
+    .await;
+
+    let mut by_use: BTreeMap<CopyUse, Vec<Arc<str>>> = BTreeMap::new();
+    for (name, topic) in names
+        .iter()
+        .filter_map(|name| Some((name, planned.get(name)?)))
+    {
+        let copy_use = CopyUse {
+            grows: matches!(topic.plan, TopicPlan::Keep { partitions, .. } if partitions < topic.partitions),
+            is_fenced: topic.has_write_fence,
+        };
+
+        // The remedy for a rejected creation grants all operations.
+        if !matches!(topic.plan, TopicPlan::Uncreatable(_)) {
+            by_use.entry(copy_use).or_default().push(Arc::clone(name));
+        }
+    }
+    for (copy_use, names) in &by_use {
+        let mut requirement = Requirement::new(
+            ON_DESTINATION,
+            clusters.destination,
+            Resource::Topics,
+            names,
+        );
+        requirement
+            .operations
+            .retain(|operation| copy_use.shows_need_for(*operation));
+        requirement.add_rows(label, report).await;
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CopyUse {
+    /// The copy has fewer partitions than its source.
+    grows: bool,
+    is_fenced: bool,
+}
+
+impl CopyUse {
+    fn shows_need_for(self, operation: Operation) -> bool {
+        match operation {
+            ALTER => self.grows,
+            // Behind a write fence a broker shows no Write, whatever is granted.
+            WRITE => !self.is_fenced,
+            _ => true,
+        }
+    }
+}
+
+/// The operations on the destination cluster that are missing for some work.
+pub(super) struct MissingOnCluster {
+    /// Their names, for a sentence.
+    pub(super) operations: String,
+    pub(super) grant: Remedy,
+}
+
+pub(super) async fn on_cluster(
+    destination: &Connected,
+    work: When,
+) -> Result<Option<MissingOnCluster>, SurveyError> {
+    let allowed = destination.rights().await?;
+    let mut missing = required(work, Resource::Cluster, Side::Destination);
+    missing.retain(|operation| lacks(allowed, *operation));
+
+    let names = operation_names(&missing);
+    Ok((!missing.is_empty()).then(|| MissingOnCluster {
+        operations: names.join(", "),
+        grant: Remedy::grant(&destination.tools, &names, &["--cluster"]),
+    }))
+}

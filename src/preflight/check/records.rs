@@ -1,0 +1,168 @@
+//! Checks that the destination can take all records of the topics: control records for their holes,
+//! and their largest batches. Reads records only if the destination has such a restriction. Must not
+//! write to a log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_config::Config;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
+use truemirror_kafka::admin::markers::{MarkerAccess, marker_access};
+use truemirror_kafka::admin::permissions::{operation_names, takes_markers_with_alter};
+
+use super::DESTINATION;
+use super::configs::BatchLimits;
+use super::grants::{Resource, When, required};
+use super::report::{CheckReport, some};
+use crate::survey::searches::{Search, search};
+use crate::survey::topics::{MirrorTopics, to_be_copied};
+use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
+
+const MARKERS: &str = "right to write markers";
+const CONTROL_RECORDS: &str = "control records";
+const BATCH_SIZE: &str = "batch size";
+
+const AFTER_INITIAL_SYNC: &str = "check again after the initial sync, which reads all records";
+
+/// The effect of a missing right to write control records.
+const WITHOUT: &str = "a partition becomes FAILED at its first transaction, compacted offset or \
+                       gap, and a failover that must fence late appends waits for \
+                       group.session_timeout instead and logs fenced=false";
+
+/// Checks the right to write control records, which fill offsets without records and fence late
+/// appends at a stop.
+pub(super) async fn markers(config: &Config, destination: &Connected, report: &mut CheckReport) {
+    match access(config, destination).await {
+        Ok(MarkerAccess::Allowed) => {
+            report.ok(MARKERS, DESTINATION, "truemirror can write control records");
+        }
+        Ok(MarkerAccess::Denied) => {
+            let found = format!("truemirror is not authorized to write control records: {WITHOUT}");
+            report.warn(MARKERS, DESTINATION, found, grant(destination));
+        }
+        // The row about the API versions reports this.
+        Ok(MarkerAccess::Unsupported) => {}
+        Err(error) => {
+            let found = format!("cannot verify the permission to write control records: {error}");
+            report.warn(MARKERS, DESTINATION, found, "check again");
+        }
+    }
+}
+
+async fn access(config: &Config, destination: &Connected) -> Result<MarkerAccess, SurveyError> {
+    let connection = destination.any().await?;
+    let topic = config.state.topic.as_str().into();
+    let access = marker_access(&connection, &topic, destination.time_limit).await;
+    access.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+}
+
+fn grant(destination: &Connected) -> Remedy {
+    let mut brokers = destination.brokers.iter();
+    let when = if brokers.all(|(_, connection)| takes_markers_with_alter(connection)) {
+        When::Markers
+    } else {
+        When::OldMarkers
+    };
+    let operations = required(when, Resource::Cluster, Side::Destination);
+    Remedy::grant(
+        &destination.tools,
+        &operation_names(&operations),
+        &["--cluster"],
+    )
+}
+
+/// `deleted` has the topics that `run` deletes and copies again.
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    batch_limits: &BatchLimits,
+    deleted: &BTreeSet<Arc<str>>,
+    report: &mut CheckReport,
+) {
+    check_holes(clusters, planned, deleted, report).await;
+    if !batch_limits.is_empty() {
+        check_batches(clusters, batch_limits, deleted, report).await;
+    }
+}
+
+async fn check_holes(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    deleted: &BTreeSet<Arc<str>>,
+    report: &mut CheckReport,
+) {
+    let destination = clusters.destination;
+
+    // The grant has no grantee, so that the default output does not fold these topics away.
+    let allow = match access(clusters.config, destination).await {
+        Ok(MarkerAccess::Allowed) | Err(_) => return,
+        Ok(MarkerAccess::Denied) => format!("{}; or ", grant(destination).text),
+        Ok(MarkerAccess::Unsupported) => String::new(),
+    };
+
+    let topics = to_be_copied(planned).into_iter();
+    let searches: BTreeMap<_, _> = topics.map(|topic| (topic, Search::Hole)).collect();
+    let results = search(clusters, &searches, deleted).await;
+    let label = clusters.mirror.name.as_str();
+
+    if !results.with_hit.is_empty() {
+        let found = format!(
+            "truemirror cannot write control records on {}, so it cannot mirror these topics with \
+             transactions, compacted offsets or gaps: {}",
+            destination.name(),
+            all(&results.with_hit)
+        );
+        let remedy = format!(
+            "{allow}{}, and move them with a tool that translates offsets",
+            clusters.exclusion(&results.with_hit)
+        );
+        report.fail(CONTROL_RECORDS, label, found, remedy);
+    }
+    if !results.unfinished.is_empty() {
+        let found = format!(
+            "check did not read all records of {}, so they may need control records too",
+            some(&Vec::from_iter(&results.unfinished))
+        );
+        report.warn(CONTROL_RECORDS, label, found, AFTER_INITIAL_SYNC);
+    }
+}
+
+async fn check_batches(
+    clusters: &MirrorClusters<'_>,
+    limits: &BatchLimits,
+    deleted: &BTreeSet<Arc<str>>,
+    report: &mut CheckReport,
+) {
+    let searches = limits.iter().map(|(topic, limit)| {
+        let bytes = usize::try_from(*limit).unwrap_or(0);
+        (Arc::clone(topic), Search::BatchAbove { bytes })
+    });
+    let results = search(clusters, &searches.collect(), deleted).await;
+    let label = clusters.mirror.name.as_str();
+
+    if !results.with_hit.is_empty() {
+        let found = format!(
+            "these topics have a batch above the largest max.message.bytes that {} accepts, so \
+             they cannot be mirrored: {}",
+            clusters.destination.name(),
+            all(&results.with_hit)
+        );
+        let remedy = format!(
+            "ask the cluster's operator for a higher limit, or {}",
+            clusters.exclusion(&results.with_hit)
+        );
+        report.fail(BATCH_SIZE, label, found, remedy);
+    }
+    if !results.unfinished.is_empty() {
+        let found = format!(
+            "check did not read all records of {}, so they may have a batch that is too large",
+            some(&Vec::from_iter(&results.unfinished))
+        );
+        report.warn(BATCH_SIZE, label, found, AFTER_INITIAL_SYNC);
+    }
+}
+
+fn all(topics: &BTreeSet<Arc<str>>) -> String {
+    Vec::from_iter(topics.iter().map(|topic| &**topic)).join(", ")
+}

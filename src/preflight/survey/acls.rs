@@ -1,0 +1,82 @@
+//! The ACL changes of the next round of `run`. Must not choose them: `domain::job_steps` does.
+
+use std::collections::BTreeSet;
+
+use truemirror_coordinator::Pairing;
+use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::access::authorizer::Acls;
+use truemirror_domain::access::first_acls::first_acls;
+use truemirror_domain::job_steps::{AclFacts, acl_step};
+use truemirror_domain::side::BySide;
+use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_kafka::admin::default_access::DefaultAccess;
+
+use super::MirrorClusters;
+
+pub(crate) struct AclPlan {
+    pub(crate) changes: AclChanges,
+    /// `None` if no creation would be the first ACL of a resource.
+    pub(crate) first: Option<FirstAcls>,
+}
+
+pub(crate) struct FirstAcls {
+    pub(crate) rules: BTreeSet<AclRule>,
+    /// What the destination allows on their resources so far.
+    pub(crate) access: DefaultAccess,
+}
+
+/// `rules` are all ACLs of both clusters.
+pub(crate) async fn plan_acls(
+    clusters: &MirrorClusters<'_>,
+    pairing: Option<&Pairing>,
+    rules: &BySide<BTreeSet<AclRule>>,
+) -> AclPlan {
+    let changes = changes(clusters, pairing, rules);
+    let existing = Acls::new(&rules.destination);
+    let rules = first_acls(&changes, &existing);
+
+    let mut first = None;
+    if !rules.is_empty() {
+        let access = clusters
+            .destination
+            .reader()
+            .default_access(&existing)
+            .await;
+        let access = access.unwrap_or(DefaultAccess::Unknown);
+        first = Some(FirstAcls { rules, access });
+    }
+    AclPlan { changes, first }
+}
+
+fn changes(
+    clusters: &MirrorClusters<'_>,
+    pairing: Option<&Pairing>,
+    rules: &BySide<BTreeSet<AclRule>>,
+) -> AclChanges {
+    let mirror = clusters.mirror.name.as_str().into();
+    let source_states = clusters.upstream.model();
+    let returning = source_states.map(|states| states.acls_from(&clusters.destination.cluster));
+    let claims = clusters.states.acl_claims(&mirror);
+
+    let source_principal = clusters.source.tools.own_principal();
+    let facts = AclFacts {
+        acls: rules,
+        recorded: clusters.states.copied_acls(&mirror),
+        returning: returning.unwrap_or_default(),
+        claims: &claims,
+        active_topics: clusters
+            .states
+            .active_topics(&mirror, &clusters.mirror.topics.filter.prefix),
+        paired: pairing.and_then(Pairing::acls),
+        state_topic: &clusters.config.state.topic,
+        source_principal: source_principal.as_deref(),
+    };
+    let mut changes = acl_step(facts, |rule| clusters.mirror.acls.filter.matches(rule));
+
+    // Write fences are not copied, and an ACL that another mirror claims is not removed.
+    if changes.create.iter().any(is_denial) {
+        changes.create = &changes.create - &clusters.states.fence_rules(source_states);
+    }
+    changes.remove.retain(|rule| !claims.has(rule));
+    changes
+}

@@ -1,0 +1,61 @@
+//! Plans the config changes of a later switch from the configs that `run` would record. Must not
+//! validate them.
+
+use std::sync::Arc;
+
+use truemirror_config::NamePatterns;
+use truemirror_domain::state_topic::retention::Retention;
+use truemirror_domain::topics::batch_limit::capped;
+use truemirror_domain::topics::desired::{
+    ConfigChange, Creation, SourceConfigs, held_configs, missing_holds, restored_configs,
+};
+use truemirror_domain::topics::restoration::{RecordedConfigs, Restoration};
+use truemirror_kafka::admin::{ConfigEntry, Configs, Creatable, topic_configs};
+use truemirror_sync::configs::final_changes::destination_configs;
+
+/// The configs of a topic at both clusters, before or while it is mirrored.
+pub(super) struct CopyConfigs<'c> {
+    pub(super) source: &'c SourceConfigs,
+    pub(super) source_retention: Retention,
+    pub(super) copy: Configs,
+    /// The recorded values that a stop sets back.
+    pub(super) known: &'c [ConfigChange],
+}
+
+impl CopyConfigs<'_> {
+    pub(super) fn restoration(self, defaults: &Configs, exclude: &NamePatterns) -> Restoration {
+        let is_excluded = |key: &str| exclude.matches(key);
+        let current = topic_configs(&self.copy);
+        let former_value = |key: &str| match self.known.iter().find(|(name, _)| **name == *key) {
+            Some((_, value)) => value.clone(),
+            None => current.own.get(key).cloned(),
+        };
+
+        // The copy may keep a lower `max.message.bytes`, and gets all other overrides.
+        let source = capped(self.source.clone(), 0);
+        let held = held_configs(&source.effective, &current.effective);
+        let mut destination = destination_configs(self.copy, defaults);
+        destination
+            .effective
+            .extend(missing_holds(&held, &current.effective));
+
+        let recorded = RecordedConfigs {
+            restored: restored_configs(&source, &held, &is_excluded, &former_value),
+            source_retention: Some(self.source_retention),
+        };
+        Restoration::plan(recorded, destination, is_excluded)
+    }
+}
+
+/// The effective values of a topic that does not exist yet. None of them is a former value.
+pub(super) fn configs_of_new(creation: &Creation, creatable: &Creatable) -> Configs {
+    let values = creatable.configs.iter().chain(&creation.configs);
+    let entries = values.map(|(key, value)| {
+        let entry = ConfigEntry {
+            default: None,
+            ..ConfigEntry::inherited(Arc::clone(value))
+        };
+        (Arc::clone(key), entry)
+    });
+    entries.collect()
+}

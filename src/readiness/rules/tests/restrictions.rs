@@ -1,0 +1,100 @@
+//! The rules about a destination that somebody else operates.
+#![cfg(test)]
+
+use truemirror_domain::access::authorizer::{Decision, Settings, example_rules};
+use truemirror_domain::seen::Seen;
+use truemirror_domain::side::BySide;
+use truemirror_domain::side::Side::{self, Destination, Source};
+use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::desired::Values;
+
+use super::scene::{Case, Scene, assert_cases, status, timed_out};
+
+const SHOP_ACLS: &str = "shop Read orders, shop Read g:billing";
+
+fn set_acls(scene: &mut Scene, side: Side, rules: &str) {
+    let Seen::Is(access) = &mut scene.clusters[side].access else {
+        panic!("the ACLs of the {side} are unknown");
+    };
+    access.acls = Some(example_rules(rules).into_iter().collect());
+}
+
+fn fail_acl_sync(scene: &mut Scene) {
+    scene.note_lasting(Kind::JobFailed, None, Some(JobName::Acls.name()));
+}
+
+/// Both clusters are closed by default, and the sync has not copied the ACLs yet.
+fn before_the_acl_sync() -> Scene {
+    let mut scene = Scene::healthy();
+    scene.setup.mirror.acls.filter.push("*").unwrap();
+    scene.details.authorizers = BySide::from_fn(|_| {
+        Seen::Is(Settings {
+            without_acl: Decision::Denied,
+            ..Settings::default()
+        })
+    });
+
+    set_acls(&mut scene, Source, SHOP_ACLS);
+    set_acls(&mut scene, Destination, "");
+    scene
+}
+
+fn set_transaction_timeouts(scene: &mut Scene, source: &str, destination: &str) {
+    let values = BySide {
+        source,
+        destination,
+    };
+    scene.details.broker_configs = values.map(|value| {
+        let config = ("transaction.max.timeout.ms".into(), value.into());
+        Seen::Is(Values::from([config]))
+    });
+}
+
+#[test]
+fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() {
+    let cases: &[Case] = &[
+        ("a working sync", |_| {}, &[]),
+        (
+            "a failed sync",
+            fail_acl_sync,
+            &["obstacle sync-failed", "task sync-failed"],
+        ),
+        (
+            "a failed sync, and manual grants",
+            |scene| {
+                fail_acl_sync(scene);
+                set_acls(scene, Destination, SHOP_ACLS);
+            },
+            &["task sync-failed"],
+        ),
+    ];
+    assert_cases(before_the_acl_sync, status, cases);
+}
+
+#[test]
+fn lower_limits_on_the_destination_are_notes() {
+    let cases: &[Case] = &[
+        (
+            "a capped batch size",
+            |scene| scene.note_lasting(Kind::BatchLimit, Some("orders"), Some("max.message.bytes")),
+            &["note batch-limit-lowered"],
+        ),
+        (
+            "a lower transaction timeout",
+            |scene| set_transaction_timeouts(scene, "3600000", "900000"),
+            &["note stricter-brokers"],
+        ),
+        (
+            "a higher transaction timeout",
+            |scene| set_transaction_timeouts(scene, "900000", "3600000"),
+            &[],
+        ),
+        (
+            "unread broker configs",
+            |scene| scene.details.broker_configs.destination = timed_out().into(),
+            &["note not-checked"],
+        ),
+    ];
+    assert_cases(Scene::healthy, status, cases);
+}

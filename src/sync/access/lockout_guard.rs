@@ -1,0 +1,85 @@
+//! Keeps the ACL sync from closing a resource that is open by default. Must not remove an ACL.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::access::authorizer::Acls;
+use truemirror_domain::access::first_acls::first_acls;
+use truemirror_inventory::ClusterReader;
+use truemirror_kafka::admin::default_access::{DefaultAccess, first_acl_advice};
+
+use super::acl_error::AclError;
+use super::super_user::Principal;
+use crate::jobs::context::MirrorContext;
+
+/// Brokers read `super.users` only when they start, so a test of the principal lasts this long.
+const TEST_LIFETIME: Duration = Duration::from_secs(600);
+
+/// The state topic stores the report for `status`, and has room for only a few names.
+const NAMES_IN_COMMAND: usize = 3;
+
+#[derive(Default)]
+pub(super) struct LockoutGuard {
+    last_test: Option<(Principal, Instant)>,
+}
+
+impl LockoutGuard {
+    /// Takes the first ACLs of resources out of `changes` if the destination is proved open, and
+    /// returns the report about them. `existing` are all ACLs of the destination.
+    #[truemirror_host::boxed]
+    pub(super) async fn hold_back(
+        &mut self,
+        context: &MirrorContext,
+        existing: &BTreeSet<AclRule>,
+        changes: &mut AclChanges,
+    ) -> Result<Option<String>, AclError> {
+        let existing = Acls::new(existing);
+        let first = first_acls(changes, &existing);
+        let Some(example) = first.first() else {
+            return Ok(None);
+        };
+        if !self.is_open(context, &existing).await? {
+            return Ok(None);
+        }
+
+        changes.create.retain(|rule| !first.contains(rule));
+        changes.own.retain(|rule| !first.contains(rule));
+
+        let tools = context.destination.tools();
+        Ok(Some(format!(
+            "{} allows everyone to use a resource without ACLs, so its first ACL would lock out \
+             all other clients. truemirror holds back {} of the ACLs, such as {example}. truemirror \
+             check lists all resources; {}",
+            tools.name(),
+            first.len(),
+            first_acl_advice(&tools, &first, NAMES_IN_COMMAND)
+        )))
+    }
+
+    /// False if it cannot be known, as for a superuser. An unanswered request is an error instead.
+    async fn is_open(&mut self, context: &MirrorContext, acls: &Acls) -> Result<bool, AclError> {
+        let reader = ClusterReader {
+            cluster: &context.destination,
+            time_limit: context.request_timeout,
+        };
+        let access = reader.default_access(acls).await;
+
+        match access.map_err(|cause| AclError::unreached(cause.to_string()))? {
+            DefaultAccess::Open => Ok(true),
+            DefaultAccess::OpenUnlessSuperuser => self.is_ordinary(context).await,
+            DefaultAccess::Closed | DefaultAccess::Unknown => Ok(false),
+        }
+    }
+
+    async fn is_ordinary(&mut self, context: &MirrorContext) -> Result<bool, AclError> {
+        self.last_test
+            .take_if(|(_, tested_at)| tested_at.elapsed() >= TEST_LIFETIME);
+        if self.last_test.is_none() {
+            let principal = context.test_principal((context.wall_clock_ms)()).await?;
+            self.last_test = Some((principal, Instant::now()));
+        }
+        Ok(matches!(self.last_test, Some((Principal::Ordinary(_), _))))
+    }
+}

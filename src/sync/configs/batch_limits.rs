@@ -1,0 +1,65 @@
+//! Tells the copies whose `max.message.bytes` can be raised from those that the destination caps.
+//! Must not raise a limit: a hold does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::comparison::Difference;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::differences::DifferenceKind;
+use truemirror_domain::topics::desired::MAX_MESSAGE_BYTES;
+use truemirror_kafka::admin::AlterMode;
+use truemirror_kafka::network::connection::{Connection, RequestError};
+
+use super::alter::alter;
+use crate::jobs::context::MirrorContext;
+
+#[derive(Default)]
+pub(super) struct Review {
+    pub(super) raisable: Vec<Arc<str>>,
+    pub(super) capped: Vec<Difference>,
+}
+
+/// Asks whether each topic could have one byte more. The answer is never stored, so a raised cap
+/// takes effect in the next round.
+pub(super) async fn review(
+    context: &MirrorContext,
+    connection: &Connection,
+    lower_limits: Vec<(Arc<str>, BySide<i64>)>,
+) -> Result<Review, RequestError> {
+    let raises = lower_limits.iter().map(|(topic, limits)| {
+        let raised = limits.destination.saturating_add(1).to_string();
+        let change = (MAX_MESSAGE_BYTES.into(), Some(raised.into()));
+        (Arc::clone(topic), vec![change])
+    });
+    let raises = Vec::from_iter(raises);
+    let validated = alter(
+        connection,
+        &raises,
+        AlterMode::ValidateOnly,
+        context.request_timeout,
+    )
+    .await?;
+    let rejected = BTreeSet::from_iter(validated.refused.into_iter().map(|refused| refused.topic));
+
+    let mut review = Review::default();
+    for (topic, limits) in lower_limits {
+        if !rejected.contains(&topic) {
+            review.raisable.push(topic);
+            continue;
+        }
+
+        let detail = format!(
+            "{topic} has {MAX_MESSAGE_BYTES}={} instead of {}",
+            limits.destination, limits.source
+        );
+        let difference = Difference::named(
+            DifferenceKind::BatchLimit,
+            Some(&topic),
+            MAX_MESSAGE_BYTES,
+            detail,
+        );
+        review.capped.push(difference.with_known_cause());
+    }
+    Ok(review)
+}

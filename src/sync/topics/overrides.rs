@@ -1,0 +1,98 @@
+//! Sets the config overrides that a mirrored topic is missing. Must not choose them, nor wait for
+//! the leaders: `hold` does.
+
+use std::sync::Arc;
+
+use tracing::warn;
+use truemirror_domain::topics::desired::{MAX_MESSAGE_BYTES, SourceConfigs, Values};
+use truemirror_kafka::admin::AdminError;
+use truemirror_kafka::cluster::tools::{Tools, quoted};
+use truemirror_kafka::network::connection::Connection;
+
+use super::context::Context;
+use super::step_error::{StepError, refused_configs};
+
+/// Returns the values that were set. They have a lower `max.message.bytes`, or none, if the
+/// destination caps it.
+pub(super) async fn apply(
+    context: &Context,
+    connection: &Connection,
+    topic: &Arc<str>,
+    destination: &SourceConfigs,
+    mut missing: Vec<(Arc<str>, Arc<str>)>,
+) -> Result<Values, StepError> {
+    let mut outcome = alter(context, connection, topic, &missing).await;
+
+    if outcome.as_ref().is_err_and(AdminError::blames_a_config) {
+        let negotiator = context.negotiator(connection);
+        let negotiated = negotiator.overrides(topic, &destination.effective, &mut missing);
+        outcome = match negotiated.await {
+            Ok(concession) => {
+                let sets_limit = missing.iter().any(|(key, _)| &**key == MAX_MESSAGE_BYTES);
+                if let Some(concession) = concession.filter(|_| sets_limit) {
+                    warn!(
+                        mirror = %context.mirror, %topic,
+                        "the destination rejects a setting, so the topic gets {concession}"
+                    );
+                }
+                alter(context, connection, topic, &missing).await
+            }
+            Err(error) => Err(error),
+        };
+    }
+
+    match outcome {
+        Ok(()) => Ok(missing.into_iter().collect()),
+        Err(error) => Err(hold_refused(
+            error,
+            &context.destination.tools(),
+            topic,
+            &missing,
+        )),
+    }
+}
+
+async fn alter(
+    context: &Context,
+    connection: &Connection,
+    topic: &Arc<str>,
+    configs: &[(Arc<str>, Arc<str>)],
+) -> Result<(), AdminError> {
+    if configs.is_empty() {
+        return Ok(());
+    }
+
+    let changes = configs
+        .iter()
+        .cloned()
+        .map(|(key, value)| (key, Some(value)));
+    context
+        .requests
+        .alter_configs(
+            connection,
+            topic,
+            changes.collect(),
+            context.request_timeout,
+        )
+        .await
+}
+
+fn hold_refused(
+    error: AdminError,
+    tools: &Tools,
+    topic: &str,
+    missing: &[(Arc<str>, Arc<str>)],
+) -> StepError {
+    // Brackets, because the commas of a list would separate configs.
+    let configs = missing
+        .iter()
+        .map(|(key, value)| format!("{key}=[{value}]"));
+    match refused_configs(error, tools, topic) {
+        StepError::Refused(reason) => StepError::Refused(reason.with_remedy(format!(
+            "or set these configs by hand: {} --add-config {}",
+            tools.topic_configs("--alter", topic),
+            quoted(&configs.collect::<Vec<_>>().join(","))
+        ))),
+        waiting => waiting,
+    }
+}
