@@ -82,6 +82,8 @@ pub struct ClusterOptions {
     /// Heap of a broker.
     pub heap_mib: u32,
     pub java_options: Vec<String>,
+    /// Further entries of the class path.
+    pub plugins: Vec<PathBuf>,
     /// [`KafkaCluster::create_topic`] sets these configs, unless the test chooses other values.
     pub topic_overrides: &'static [(&'static str, &'static str)],
 }
@@ -104,6 +106,7 @@ impl ClusterOptions {
             application_listener: false,
             heap_mib: 320,
             java_options: Vec::new(),
+            plugins: Vec::new(),
             topic_overrides: &[],
         }
     }
@@ -232,9 +235,12 @@ impl KafkaCluster {
         let _turn = AT_ONCE.acquire().await.unwrap();
         let begin = Instant::now();
         let version = options.kafka_version.clone();
-        let installation = tokio::task::spawn_blocking(move || Installation::prepare(&version))
+        let mut installation = tokio::task::spawn_blocking(move || Installation::prepare(&version))
             .await
             .unwrap();
+        for plugin in &options.plugins {
+            installation.add_to_class_path(plugin);
+        }
         let directory = make_directory(&options.name);
         let mut cluster = Self {
             installation,

@@ -28,6 +28,7 @@ pub mod namespace;
 pub mod nodes;
 pub mod operate;
 pub mod pairs;
+pub mod policy;
 pub mod process;
 pub mod producer;
 pub mod prometheus;

@@ -64,6 +64,14 @@ impl Installation {
         args
     }
 
+    pub fn class_path(&self) -> &str {
+        self.class_path.trim()
+    }
+
+    pub fn add_to_class_path(&mut self, entry: &Path) {
+        self.class_path = format!("{}:{}", self.class_path(), entry.display());
+    }
+
     /// Arguments of `java` for a tool class such as `org.apache.kafka.tools.ProducerPerformance`.
     pub fn tool_args(&self, class: &str, tool_args: &[&str]) -> Vec<String> {
         let mut args = self.jvm_args(256);

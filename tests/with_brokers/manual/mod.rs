@@ -7,6 +7,7 @@ mod one_way;
 mod output;
 pub(crate) mod page;
 mod pair;
+mod restricted;
 mod secured_pair;
 mod team;
 mod terminal;

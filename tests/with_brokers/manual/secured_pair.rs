@@ -69,6 +69,14 @@ impl SecuredPair {
 impl Site {
     /// `plain_users` are for librdkafka, which is built without SCRAM.
     pub(super) async fn start(name: &'static str, plain_users: &[&str]) -> Self {
+        Self::start_with(name, plain_users, |options| options).await
+    }
+
+    pub(super) async fn start_with(
+        name: &'static str,
+        plain_users: &[&str],
+        change: impl FnOnce(ClusterOptions) -> ClusterOptions,
+    ) -> Self {
         let logins = Vec::from_iter(
             plain_users
                 .iter()
@@ -90,7 +98,7 @@ impl Site {
         Self {
             name,
             process: None,
-            kafka: KafkaCluster::start(options).await,
+            kafka: KafkaCluster::start(change(options)).await,
         }
     }
 
