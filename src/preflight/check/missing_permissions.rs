@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::sync::Arc;
 
-use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{
     ALTER, CREATE, DESCRIBE_CONFIGS, Operation, WRITE, lacks, operation_names,
 };
@@ -29,7 +28,7 @@ struct Requirement<'r> {
 }
 
 impl<'r> Requirement<'r> {
-    /// What every mirror needs on a resource. The validation of a creation tests Create.
+    /// The operations that every mirror needs. The validation of a creation tests Create.
     fn new(
         check: &'static str,
         cluster: &'r Connected,
@@ -83,8 +82,21 @@ impl<'r> Requirement<'r> {
             Kind::Group => ("--group", "groups"),
             _ => ("--topic", "topics"),
         };
-        if by_missing.is_empty() {
-            let operations = operation_names(&self.operations).join(", ");
+        let operations = operation_names(&self.operations).join(", ");
+        let unshown = self
+            .names
+            .iter()
+            .filter(|name| !allowed.contains_key(*name));
+        let unshown = Vec::from_iter(unshown.filter(|_| self.kind == Kind::Topic));
+        if !unshown.is_empty() {
+            let found = format!(
+                "{} does not report the permissions on {}",
+                cluster.name(),
+                some(&unshown)
+            );
+            let remedy = format!("make sure that truemirror has {operations}");
+            report.warn(check, label, found, remedy);
+        } else if by_missing.is_empty() {
             report.ok(
                 check,
                 label,
@@ -217,7 +229,7 @@ impl CopyUse {
     }
 }
 
-/// The operations on the destination cluster that are missing for some work.
+/// The operations on a cluster that are missing for some work.
 pub(super) struct MissingOnCluster {
     /// Their names, for a sentence.
     pub(super) operations: String,
@@ -225,16 +237,16 @@ pub(super) struct MissingOnCluster {
 }
 
 pub(super) async fn on_cluster(
-    destination: &Connected,
+    connected: &Connected,
     work: When,
 ) -> Result<Option<MissingOnCluster>, SurveyError> {
-    let allowed = destination.rights().await?;
-    let mut missing = required(work, Resource::Cluster, Side::Destination);
+    let allowed = connected.rights().await?;
+    let mut missing = required(work, Resource::Cluster, connected.cluster.side());
     missing.retain(|operation| lacks(allowed, *operation));
 
     let names = operation_names(&missing);
     Ok((!missing.is_empty()).then(|| MissingOnCluster {
         operations: names.join(", "),
-        grant: Remedy::grant(&destination.tools, &names, &["--cluster"]),
+        grant: Remedy::grant(&connected.tools, &names, &["--cluster"]),
     }))
 }

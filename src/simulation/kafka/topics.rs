@@ -145,6 +145,13 @@ impl State {
             if self.is_hidden(&name) {
                 return shown.with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
             }
+
+            let rights = if request.include_topic_authorized_operations {
+                self.rights_on(name.as_str())
+            } else {
+                i32::MIN
+            };
+            let shown = shown.with_topic_authorized_operations(rights);
             let Some(topic) = self.topics.get(name.as_str()) else {
                 return shown.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
             };
@@ -164,14 +171,8 @@ impl State {
                     .with_isr_nodes(ids(&partition.isr))
             });
 
-            let rights = if request.include_topic_authorized_operations {
-                self.rights_on(name.as_str())
-            } else {
-                i32::MIN
-            };
             shown
                 .with_topic_id(Uuid::from_bytes(topic.id.0))
-                .with_topic_authorized_operations(rights)
                 .with_partitions(partitions.collect())
         });
 
