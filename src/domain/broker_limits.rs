@@ -19,7 +19,7 @@ enum Stricter {
 struct Setting {
     key: &'static str,
     stricter: Stricter,
-    /// What clients notice.
+    /// The effect on clients.
     effect: &'static str,
 }
 

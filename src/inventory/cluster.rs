@@ -254,7 +254,7 @@ impl ClusterReader<'_> {
         })
     }
 
-    /// What the cluster allows on a resource that has none of its `acls`.
+    /// The cluster's decision about a resource that has none of its `acls`.
     #[truemirror_host::boxed]
     pub async fn default_access(&self, acls: &Acls) -> Result<DefaultAccess, Unread> {
         match self.shown_settings().await.map(|shown| shown.without_acl) {

@@ -27,10 +27,10 @@ use crate::network::connection::Connection;
 /// A name that no resource has, and that is unlikely to begin with the prefix of an ACL.
 const UNUSED_NAME: &str = "--truemirror-probe";
 
-/// truemirror asks for so many topics with ACLs, to find one that it is denied.
+/// The most topics with ACLs that truemirror requests in its search for a denial.
 const GUARDED_TOPICS: usize = 100;
 
-/// What a cluster allows on a resource without ACLs.
+/// A cluster's decision about a resource without ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultAccess {
     Closed,
@@ -110,8 +110,8 @@ impl AccessProbe<'_> {
     }
 }
 
-/// What to grant before the resources of these ACLs get their first ACL. Each command names at most
-/// `most_names` resources.
+/// The grants that must precede these first ACLs. Each command names at most `most_names`
+/// resources.
 pub fn first_acl_advice(tools: &Tools, rules: &BTreeSet<AclRule>, most_names: usize) -> String {
     let mut by_command: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     let mut has_other_resources = false;

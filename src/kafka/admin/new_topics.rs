@@ -19,7 +19,7 @@ use super::negotiation::{KnownBatchLimit, Negotiator, WantedTopic};
 use super::topics::{NewTopic, create_topic};
 use crate::network::connection::Connection;
 
-/// What a tenant can do if a policy rejects a topic that truemirror must create.
+/// The remedy for a tenant if a policy rejects a topic that truemirror must create.
 pub const POLICY_ADVICE: &str = "ask the cluster's operator to allow this in its policy \
                                  (create.topic.policy.class.name, alter.config.policy.class.name)";
 

@@ -1,6 +1,6 @@
 //! Checks that the destination can take all records of the topics: control records for their holes,
-//! and their largest batches. Reads records only if the destination has such a restriction. Must not
-//! write to a log.
+//! and their largest batches. Reads records only if the destination has such a restriction. Must
+//! not write to a log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -74,7 +74,7 @@ pub(crate) struct Remedy {
     pub(crate) grantee: Option<Grantee>,
     /// The finding names the remedy, and `text` only points to it.
     pub(crate) is_in_finding: bool,
-    /// What a tenant can do who does not get the grant of `text`.
+    /// The way forward for a tenant who does not get the grant of `text`.
     pub(crate) alternative: Option<&'static str>,
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct Topic {
     pub(crate) has_write_fence: bool,
     /// The configs of tiered storage that `run` sets on the copy.
     pub(crate) tiering: Values,
-    /// What the new copy gives up, because the destination rejects it.
+    /// The values that the new copy gives up, because the destination rejects them.
     pub(crate) concessions: Vec<Concession>,
     /// The config changes of a switch, if the topic is mirrored.
     pub(crate) restoration: Option<Restoration>,

@@ -49,7 +49,8 @@ pub struct Measured {
     pub jobs: Option<JobReads>,
     /// The coordinator searches for new differences, so it reads all groups that may have one.
     pub is_regular_look: bool,
-    /// The caller has just found that the ACL sync cannot do its work. No job need have reported it.
+    /// The caller has just found that the ACL sync cannot do its work. No job need have reported
+    /// it.
     pub has_failed_acl_sync: bool,
 }
 

@@ -49,8 +49,8 @@ pub struct InitArgs {
     /// Write one file for both directions, and name the active cluster and its standby
     #[arg(long, value_name = "NAME,NAME", value_parser = cluster_names)]
     pub pair: Option<BySide<String>>,
-    /// Prepare a migration instead of a standby: name the clusters old and new, and sync the ACLs of
-    /// the applications
+    /// Prepare a migration instead of a standby: name the clusters old and new, and sync the ACLs
+    /// of the applications
     #[arg(long, conflicts_with = "keep_prefix")]
     pub migration: bool,
 

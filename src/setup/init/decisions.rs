@@ -41,7 +41,8 @@ pub(super) fn repair_without_pair(destination: &Detected) -> Repair {
     }
 }
 
-/// A write fence is an ACL, so it needs an authorizer. In a pair, either cluster can be the standby.
+/// A write fence is an ACL, so it needs an authorizer. In a pair, either cluster can be the
+/// standby.
 pub(super) fn has_write_fence(draft: &Draft, destination: &Detected) -> bool {
     if draft.settings.is_pair {
         return draft.source.has_acls() || destination.has_acls();

@@ -101,7 +101,8 @@ mod long {
             }
         }
 
-        /// Writes the configuration, and grants the permissions on old. Returns the output of `init`.
+        /// Writes the configuration, and grants the permissions on old. Returns the output of
+        /// `init`.
         async fn init(&self) -> String {
             let printed = self
                 .terminal

@@ -67,7 +67,8 @@ pub struct GrantOptions {
     pub(super) principal: Option<String>,
     pub(super) admin_file: Option<String>,
     pub(super) is_for_strimzi: bool,
-    /// `--for switch` was given, as in the steps of `init --migration`. A pair alone does not set it.
+    /// `--for switch` was given, as in the steps of `init --migration`. A pair alone does not set
+    /// it.
     pub(super) is_for_migration: bool,
 }
 

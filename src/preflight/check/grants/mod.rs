@@ -327,8 +327,8 @@ async fn reveal_all_topics(
     lines.map(|line| format!("# {line}")).collect()
 }
 
-/// Leaves out the permissions that the cluster cannot take as ACLs, or not without harm. Returns the
-/// note about that.
+/// Leaves out the permissions that the cluster cannot take as ACLs, or not without harm. Returns
+/// the note about that.
 async fn fit_to_cluster(connected: &Connected, account: &mut Account<'_>) -> Option<String> {
     let cluster = account.cluster();
     match observed::acl_support(connected).await {
