@@ -16,7 +16,7 @@ fn main() -> ExitCode {
     // refusal costs only memory.
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true).ok();
-    truemirror_kafka::network::login::endpoint_guard::allow_real_endpoints();
+    truemirror_kafka::network::endpoint_guard::allow_real_endpoints();
     program::main(|config, path| {
         let running = truemirror_app::run(config, path).map_err(|error| DaemonError {
             message: chain(&error).to_string(),

@@ -1,147 +1,37 @@
-//! Sends one HTTP request to an endpoint that gives tokens or credentials. Follows no redirect and
-//! uses no proxy. Must not know the content of requests and responses.
+//! The forms and errors of requests to an endpoint that gives tokens or credentials. Must not know
+//! the content of requests and responses.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Bytes;
-use hyper::header::{HOST, HeaderValue};
-use hyper::http::uri::{Authority, PathAndQuery};
-use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use tokio::time::timeout;
-use truemirror_config::{ClientTls, Location};
+use truemirror_config::Location;
 use truemirror_domain::error_chain::chain;
-use truemirror_security::TlsClient;
 use zeroize::Zeroizing;
 
-use super::endpoint_guard::are_real_endpoints_allowed;
-use crate::network::connect::{Address, BoxStream, Connect as _, TcpConnector};
 use crate::network::errors::TokenError;
-
-/// The largest response that is accepted.
-const LARGEST_RESPONSE_BYTES: usize = 64 * 1024;
+use crate::network::http::HttpError;
+pub(super) use crate::network::http::{HttpClient, HttpResponse, parse_url};
 
 /// The header of a request whose body is a [`form`].
 pub(super) const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
 
-/// Makes a new connection for each request.
-pub(super) struct HttpClient {
-    tls: TlsClient,
+/// A client for the token endpoint of the connections of `whose`.
+pub(super) fn token_client(
+    ca_file: Option<Location>,
+    whose: &str,
     timeout: Duration,
+) -> HttpClient {
+    HttpClient::new(ca_file, &format!("the token endpoint of {whose}"), timeout)
 }
 
-/// A whole response.
-pub(super) struct HttpResponse {
-    /// Host and port, for errors.
-    pub(super) endpoint: String,
-    pub(super) status: StatusCode,
-    pub(super) body: Zeroizing<Vec<u8>>,
-}
-
-impl HttpClient {
-    /// Trusts the authorities in `ca_file`, else those of the system. `timeout` is the time limit
-    /// of a request.
-    pub(super) fn new(ca_file: Option<Location>, whose: &str, timeout: Duration) -> Self {
-        let tls = ClientTls {
-            ca_file,
-            identity: None,
-            verify_hostname: true,
-            offers_tls_1_2: true,
-        };
-        let whose = format!("the token endpoint of {whose}");
-        Self {
-            tls: TlsClient::new(&whose, &tls, Arc::new(|_| {})),
-            timeout,
+#[doc(hidden)]
+impl From<HttpError> for TokenError {
+    fn from(error: HttpError) -> Self {
+        match error {
+            HttpError::Url { url } => Self::Url { url },
+            HttpError::Connect(error) => Self::Connect(error),
+            HttpError::Tls { endpoint, source } => Self::Tls { endpoint, source },
+            HttpError::Silent { endpoint, words } => Self::Http { endpoint, words },
         }
-    }
-
-    /// Returns the response, whatever its status is. An error quotes no header, body or query: they
-    /// can hold secrets.
-    pub(super) async fn send(
-        &self,
-        method: Method,
-        url: &str,
-        headers: &[(&str, &str)],
-        body: &str,
-    ) -> Result<HttpResponse, TokenError> {
-        let uri = parse_url(url)?;
-        let is_secure = uri.scheme_str() == Some("https");
-        let address = Address {
-            host: host_of(&uri).into(),
-            port: uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 }),
-        };
-        assert!(
-            are_real_endpoints_allowed() || &*address.host == "127.0.0.1",
-            "tests use only their mocks"
-        );
-
-        let endpoint = address.to_string();
-        let request = build_request(method, &uri, headers, body);
-        let request = request.map_err(|error| failed(&endpoint, &error))?;
-        let response = timeout(self.timeout, self.exchange(&address, is_secure, request)).await;
-        response.unwrap_or_else(|_| {
-            let words = format!("nothing within {:?}", self.timeout);
-            Err(TokenError::Http { endpoint, words })
-        })
-    }
-
-    async fn exchange(
-        &self,
-        address: &Address,
-        is_secure: bool,
-        request: Request<Full<Bytes>>,
-    ) -> Result<HttpResponse, TokenError> {
-        let endpoint = address.to_string();
-        let tcp = TcpConnector::new(self.timeout, None)
-            .connect(address)
-            .await?;
-        let stream: BoxStream = if is_secure {
-            let tls = self.tls.connect(&address.host, tcp).await;
-            Box::new(tls.map_err(|source| TokenError::Tls {
-                endpoint: endpoint.clone(),
-                source,
-            })?)
-        } else {
-            tcp
-        };
-
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| failed(&endpoint, &error))?;
-        let exchange = async {
-            let response = sender
-                .send_request(request)
-                .await
-                .map_err(|error| failed(&endpoint, &error))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), LARGEST_RESPONSE_BYTES)
-                .collect()
-                .await
-                .map_err(|error| failed(&endpoint, &*error))?;
-            Ok::<_, TokenError>((status, Zeroizing::new(body.to_bytes().to_vec())))
-        };
-
-        // This future drives the connection. The endpoint may close the connection before the whole
-        // response is read, so a normal end is no error.
-        let driven = async {
-            match connection.await {
-                Ok(()) => std::future::pending().await,
-                Err(error) => error,
-            }
-        };
-
-        let (status, body) = tokio::select! {
-            biased;
-            result = exchange => result?,
-            error = driven => return Err(failed(&endpoint, &error)),
-        };
-        Ok(HttpResponse {
-            endpoint,
-            status,
-            body,
-        })
     }
 }
 
@@ -167,38 +57,6 @@ impl HttpResponse {
         }
         Err(self.refusal(String::new()))
     }
-}
-
-/// Parses a URL with a host and the scheme http or https.
-pub(super) fn parse_url(url: &str) -> Result<Uri, TokenError> {
-    let uri = url.parse::<Uri>().ok();
-    uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some())
-        .ok_or_else(|| TokenError::Url {
-            url: url.split('?').next().unwrap_or_default().to_owned(),
-        })
-}
-
-/// The host of a URL, without the brackets of an IPv6 address.
-pub(super) fn host_of(uri: &Uri) -> &str {
-    uri.host().unwrap_or_default().trim_matches(['[', ']'])
-}
-
-fn build_request(
-    method: Method,
-    uri: &Uri,
-    headers: &[(&str, &str)],
-    body: &str,
-) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-    let mut request = Request::builder()
-        .method(method)
-        .uri(uri.path_and_query().map_or("/", PathAndQuery::as_str))
-        .header(HOST, uri.authority().map_or("", Authority::as_str));
-    for (name, value) in headers {
-        let mut value = HeaderValue::from_str(value)?;
-        value.set_sensitive(true);
-        request = request.header(*name, value);
-    }
-    request.body(Full::new(Bytes::copy_from_slice(body.as_bytes())))
 }
 
 /// The error for an endpoint that gave no response.

@@ -6,7 +6,6 @@
 //! and its keys in `config/security.rs`.
 
 mod cloud;
-pub mod endpoint_guard;
 pub(crate) mod held_up;
 mod http;
 mod kerberos;

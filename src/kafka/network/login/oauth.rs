@@ -17,11 +17,12 @@ use truemirror_security::{Secret, read_secret};
 use zeroize::Zeroizing;
 
 use super::cloud::Cloud;
-use super::http::{FORM, HttpClient, encoded, failed, form, host_of, parse_url};
+use super::http::{FORM, HttpClient, encoded, failed, form, parse_url, token_client};
 use super::refusals::PAUSES;
 use super::token_command;
 use super::token_response::read_token;
 use crate::network::errors::TokenError;
+use crate::network::http::host_of;
 
 /// The pause after an endpoint did not answer, or could not give a token at the moment.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
@@ -76,7 +77,7 @@ impl TokenSource {
         let endpoint = Endpoint {
             client: client.clone(),
             sends_raw: matches!(client.client_secret, SecretSource::Property(_)).into(),
-            http: HttpClient::new(client.ca_file.clone(), whose, timeout),
+            http: token_client(client.ca_file.clone(), whose, timeout),
         };
         Self {
             origin: TokenSupplier::Endpoint(Box::new(endpoint)),

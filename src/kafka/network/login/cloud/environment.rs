@@ -10,8 +10,8 @@ use truemirror_config::decode;
 use truemirror_security::Secret;
 use zeroize::Zeroizing;
 
+use crate::network::endpoint_guard::are_real_endpoints_allowed;
 use crate::network::errors::TokenError;
-use crate::network::login::endpoint_guard::are_real_endpoints_allowed;
 
 /// The largest file with profiles, a key or a token that is read.
 const LARGEST_FILE_BYTES: u64 = 1024 * 1024;

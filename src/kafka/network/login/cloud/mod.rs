@@ -12,7 +12,7 @@ use truemirror_config::CloudProvider;
 use truemirror_security::Secret;
 
 use self::environment::Environment;
-use super::http::HttpClient;
+use super::http::{HttpClient, token_client};
 use crate::network::errors::TokenError;
 
 /// Makes tokens for the brokers of one cluster.
@@ -30,7 +30,7 @@ impl Cloud {
             provider: provider.clone(),
             environment: Environment::of_process(),
             // A request ends first, so that the error names the silent endpoint.
-            http: HttpClient::new(None, whose, timeout / 2),
+            http: token_client(None, whose, timeout / 2),
         }
     }
 

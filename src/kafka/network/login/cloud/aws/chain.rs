@@ -11,8 +11,8 @@ use truemirror_security::Secret;
 
 use super::profiles::{Profile, Profiles};
 use super::signer::Credentials;
+use crate::network::http::{host_of, parse_url};
 use crate::network::login::cloud::environment::Environment;
-use crate::network::login::http::{host_of, parse_url};
 
 /// The session name is a part of the principal, and a broker refuses a renewed login of another
 /// principal. So it never changes.
