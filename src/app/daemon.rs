@@ -97,13 +97,15 @@ impl Daemon {
         let (configs, reloaded) = mpsc::channel(1);
         startup.parts.spawn(mirrors.run(reloaded));
 
-        let started_at_seconds = u64::try_from(wall_clock_ms() / 1_000).ok();
+        let started_ms = wall_clock_ms();
+        let started_at_seconds = u64::try_from(started_ms / 1_000).ok();
         let view = View {
             mirrors: views,
             this: identity,
             group,
             states,
             state_partitions: config.state.partitions,
+            started_ms,
             inspections,
         };
         let state_error = startup.start_watches(&view, cluster);

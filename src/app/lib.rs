@@ -1,6 +1,7 @@
 //! Builds all parts, binds ports, and starts and stops the parts in order. Must not have other
 //! logic.
 
+mod active_cluster;
 mod connections;
 mod daemon;
 mod error;
@@ -134,6 +135,7 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
         state_error: Some(daemon.state_error.clone()),
         applications: Some(page_verdicts::applications_source(daemon.view.clone())),
         verdicts: Some(page_verdicts::source(daemon.view.clone())),
+        active: Some(active_cluster::source(daemon.view.clone())),
     }
 }
 

@@ -20,6 +20,7 @@ use truemirror_domain::topics::desired::TopicSet;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_failover::forecast::Forecaster;
 use truemirror_failover::listing::Lister;
+use truemirror_failover::producer_ids;
 use truemirror_failover::removals::Previews;
 use truemirror_failover::switch::Switcher;
 use truemirror_failover::write_fence::WriteFence;
@@ -36,6 +37,7 @@ use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
 use truemirror_removal::Settings;
 use truemirror_server::ConfiguredMirror;
+use truemirror_sync::access::read_fence;
 use truemirror_sync::access::read_only::{self, ReadOnly};
 use truemirror_sync::access::{acls, quotas, standby_fence};
 use truemirror_sync::configs::{ConfigSync, bulk_fill};
@@ -377,6 +379,8 @@ impl MirrorBuilder<'_> {
             jobs.push(selection_note::run(context.clone(), filter));
         }
 
+        jobs.extend(self.shared_address_jobs(context, Arc::clone(&read_only)));
+
         let owners = view.owners.clone();
         let observe = move || {
             let owners = owners.clone();
@@ -419,6 +423,24 @@ impl MirrorBuilder<'_> {
         } else {
             jobs.push(quotas::withdraw_claims(context.clone()));
         }
+        jobs
+    }
+
+    fn shared_address_jobs(
+        &self,
+        context: &MirrorContext,
+        read_only: Arc<ReadOnly>,
+    ) -> Vec<BoxFuture<'static, ()>> {
+        let policy = &self.mirror.policy;
+        let pairing = context.states.pairing(&self.mirror.name);
+        let pairing = pairing.filter(|_| policy.shared_address);
+
+        let fence_settings = pairing.is_some().then(|| read_fence::Settings {
+            standby_readers: policy.standby_readers.clone(),
+            group: self.config.group.id.as_str().into(),
+        });
+        let mut jobs = vec![read_fence::run(context.clone(), read_only, fence_settings)];
+        jobs.extend(pairing.map(|pairing| producer_ids::run(context.clone(), pairing)));
         jobs
     }
 

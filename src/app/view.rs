@@ -100,6 +100,8 @@ pub(super) struct View {
     pub(super) states: Handle,
     /// Configured number of partitions of the state topic.
     pub(super) state_partitions: i32,
+    /// When the process started, in milliseconds since 1970.
+    pub(super) started_ms: i64,
     /// The connections for the verdicts of other processes.
     pub(super) inspections: Arc<Peers>,
 }

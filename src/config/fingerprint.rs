@@ -58,6 +58,11 @@ impl Checksum {
             "keep_deleted",
             mirror.policy.keep_deleted.map(|time| time.as_nanos()),
         );
+        self.add(
+            "shared_address",
+            mirror.policy.shared_address.then_some(true),
+        );
+        self.add("standby_readers", mirror.policy.standby_readers.texts());
         self.add("ignore_principals", mirror.acls.ignore_principals.texts());
         self.add("groups.max_wait", max_wait);
     }

@@ -356,7 +356,9 @@ fn read_mirror(
         }),
         append: section.read("append", read_append),
         fill: section.read("fill", |fill| read_fill(fill, destination)),
-        policy: section.read("policy", |policy| read_policy(policy, destination)),
+        policy: section.read("policy", |policy| {
+            read_policy(policy, destination, outer_keys.is_paired)
+        }),
         retry: section.read("retry", read_retry),
     }
 }
@@ -578,9 +580,19 @@ fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
     fill
 }
 
-fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
+fn read_policy(section: &Section<'_>, destination: &Destination, is_paired: bool) -> Policy {
+    let shared_address = section.flag("shared_address", false);
+    if shared_address && !is_paired {
+        section.report_at_value(
+            "shared_address",
+            "requires a pair; write one with truemirror init --pair, or remove this key",
+        );
+    }
+
     let policy = Policy {
-        fence_standby: section.flag("fence_standby", false),
+        shared_address,
+        standby_readers: read_patterns(section, "standby_readers", &[]),
+        fence_standby: section.flag("fence_standby", shared_address),
         on_gap: section.choice(
             "on_gap",
             OnGap::Fill,

@@ -122,6 +122,11 @@ impl Config {
         }
     }
 
+    /// False if [`Self::cluster_names`] has an address.
+    pub fn names_both_clusters(&self, mirror: &Mirror) -> bool {
+        mirror.source.name.is_some() && self.destination.name.is_some()
+    }
+
     /// The name of the destination, by which the log knows the site.
     pub fn site_name(&self) -> Option<String> {
         Some(self.cluster_names(self.mirrors.first()?).destination)
@@ -449,7 +454,7 @@ impl Fill {
 }
 
 /// `[mirror.policy]`
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Reaction to records that the source removed before the copy.
     pub on_gap: OnGap,
@@ -457,8 +462,12 @@ pub struct Policy {
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before truemirror deletes a topic.
     pub rescue: bool,
-    /// Denies writes to the standby topics of a pair.
+    /// Denies writes to the mirrored topics on the standby.
     pub fence_standby: bool,
+    /// Clients reach both clusters of a pair through one bootstrap address.
+    pub shared_address: bool,
+    /// The principals that may still read the standby if clients share an address.
+    pub standby_readers: NamePatterns,
     /// How long the standby keeps the records of a deleted topic; `None` for indefinitely.
     pub keep_deleted: Option<Duration>,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::QuotaValue;
+use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::shard::{
     Command, EpochChange, FenceChange, Refusal, Selected, StopFacts, StopOptions, SwitchRefusal,
     UnmirroredChange,
@@ -32,6 +33,7 @@ use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchVa
 use truemirror_domain::state_topic::unmirrored::{KeptCopy, Unmirrored};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{ConfigChange, Values};
+use truemirror_domain::topics::read_fence::ReadFences;
 use truemirror_domain::topics::restoration::RecordedConfigs;
 use truemirror_domain::types::TopicId;
 
@@ -590,6 +592,36 @@ decisions! {
         changes: Vec<(Arc<str>, FenceChange)>
     ) -> BTreeMap<Arc<str>, TopicValue> {
         draft.change_fences(mirror, changes)
+    }
+
+    /// See `Draft::read_fences`.
+    #[doc(hidden)]
+    fn read_fences_here(draft, mirror: &Arc<str>) -> ReadFences {
+        draft.read_fences(mirror)
+    }
+
+    /// See `Draft::set_read_fence`. Returns the recorded fences among these.
+    #[doc(hidden)]
+    fn set_read_fences(
+        draft,
+        mirror: &Arc<str>,
+        fences: Vec<(Arc<str>, Standby, Vec<Arc<str>>)>
+    ) -> ReadFences {
+        let mut recorded = ReadFences::new();
+        for (topic, standby, principals) in fences {
+            if draft.set_read_fence(mirror, &topic, standby, principals.clone()) {
+                recorded.insert(topic, principals);
+            }
+        }
+        recorded
+    }
+
+    /// For topics whose ACLs are removed.
+    #[doc(hidden)]
+    fn forget_read_fences(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in topics {
+            draft.remove_note(NoteKind::ReadFence.of(mirror, &topic));
+        }
     }
 
     /// See `Draft::remember_within_turn`.

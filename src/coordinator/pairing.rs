@@ -48,6 +48,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct Pairing {
     pub names: Names,
+    /// False if a cluster goes by its address, which can differ between the sites.
+    pub are_clusters_named: bool,
+    has_shared_address: bool,
     selector: TopicSelector,
     on_unselected: OnUnselected,
     /// The state topic of the destination.
@@ -99,6 +102,8 @@ impl Pairing {
                 destination: destination_name,
                 is_one_file: config.other_site.is_some(),
             },
+            are_clusters_named: config.names_both_clusters(mirror),
+            has_shared_address: mirror.policy.shared_address,
             selector: TopicSelector::new(&mirror.name, &mirror.topics.filter).with_states(here),
             on_unselected: mirror.topics.on_unselected,
             here: here.clone(),
@@ -120,6 +125,8 @@ impl Pairing {
 
         Self {
             names: self.names.reversed(),
+            are_clusters_named: self.are_clusters_named,
+            has_shared_address: self.has_shared_address,
             selector: self.selector.clone(),
             on_unselected: self.on_unselected,
             here: self.records().there.cloned().unwrap_or_default(),
@@ -243,7 +250,7 @@ impl Pairing {
 
     /// The plan by both state topics as they are read now, and by the listings of the last round.
     pub fn plan(&self) -> Plan {
-        self.plan_by(&self.last_listings())
+        plan(&self.snapshot())
     }
 
     pub fn plan_by(&self, listings: &Listings) -> Plan {
@@ -254,12 +261,21 @@ impl Pairing {
     /// also name topics that no mirror has copied there.
     pub fn command(&self, cause: PromotionCause, destination: Option<&Metadata>) -> Command {
         let listings = self.list_names(None, destination);
+        let snapshot = self.snapshot_with(&listings, []);
+        let now_ms = truemirror_host::wall_clock_ms();
         Command {
             cause,
-            now_ms: truemirror_host::wall_clock_ms(),
+            now_ms,
             is_for_all: false,
-            snapshot: self.snapshot_with(&listings, []),
+            generation: snapshot.next_generation(now_ms),
+            has_shared_address: self.has_shared_address,
+            snapshot,
         }
+    }
+
+    /// The facts for [`Self::plan`].
+    pub fn snapshot(&self) -> Snapshot {
+        self.snapshot_with(&self.last_listings(), [])
     }
 
     /// The facts about the recorded topics, the selected topics, and the topics in `more`.

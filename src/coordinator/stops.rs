@@ -20,6 +20,12 @@ pub struct SourceWait {
 }
 
 impl ReadModel {
+    /// The values of [`Note::EpochsNotRaised`], by topic.
+    #[doc(hidden)]
+    pub fn epochs_not_raised(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Arc<str>> {
+        self.note_values(NoteKind::EpochsNotRaised, mirror, Note::epochs_not_raised)
+    }
+
     /// The notes about stops, by topic.
     #[doc(hidden)]
     pub fn stop_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {

@@ -119,16 +119,21 @@ impl Handle {
         let is_read = pairing.read_to_end().await;
         let mut snapshot = pairing.snapshot_with(&pairing.last_listings(), claims.keys());
 
+        let now_ms = truemirror_host::wall_clock_ms();
         let settling = self.decide(mirror, move |draft, mirror| {
             draft.renew_snapshot(mirror, &mut snapshot);
             let plan = plan(&snapshot);
+            let generation = match started_by {
+                StartedBy::Operator => snapshot.next_generation(now_ms),
+                StartedBy::Plan => 0,
+            };
 
             let mut started = BTreeSet::new();
             for (topic, state_epoch) in claims {
                 let due = plan.topics.get(&topic).filter(|planned| {
                     is_read && (started_by == StartedBy::Operator || planned.act == Act::Claim)
                 });
-                let next_turn = due.and_then(|due| due.next_turn);
+                let next_turn = due.and_then(|due| Some(due.next_turn?.raised_to(generation)));
                 let is_started = draft.settle_claim(mirror, &topic, state_epoch, next_turn);
                 if !is_started {
                     continue;
@@ -168,7 +173,7 @@ impl Handle {
             return Err(TurnError::Unread);
         }
 
-        let mut snapshot = pairing.snapshot_with(&pairing.last_listings(), []);
+        let mut snapshot = pairing.snapshot();
         let renewing = self.decide(&pairing.names.mirror, move |draft, mirror| {
             draft.renew_snapshot(mirror, &mut snapshot);
             snapshot

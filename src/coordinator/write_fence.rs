@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::read_fence::{ReadFences, read_denials};
 use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::topics::write_fence::{denial, is_taking_over};
 
@@ -24,8 +26,13 @@ impl ReadModel {
             .collect()
     }
 
-    /// The ACLs at a source that belong to write fences. `self` is the destination's state topic,
-    /// and `there` is the source's.
+    #[doc(hidden)]
+    pub fn read_fences(&self, mirror: &Arc<str>) -> ReadFences {
+        self.note_values(NoteKind::ReadFence, mirror, Note::read_fence)
+    }
+
+    /// The ACLs at a source that belong to write fences and read fences.
+    /// `self` is the destination's state topic, and `there` is the source's.
     #[doc(hidden)]
     pub fn fence_rules(&self, there: Option<&Self>) -> BTreeSet<AclRule> {
         let mut rules = BTreeSet::new();
@@ -45,6 +52,12 @@ impl ReadModel {
             );
             if record.write_denied && fences.taken.is_some() {
                 rules.insert(rule(&topic));
+            }
+        }
+
+        if let Some(there) = there {
+            for mirror in there.mirrors().keys() {
+                rules.extend(read_denials(&there.read_fences(mirror)));
             }
         }
         rules

@@ -7,6 +7,7 @@ pub mod epochs;
 pub mod forecast;
 mod left_records;
 pub mod listing;
+pub mod producer_ids;
 pub mod removals;
 pub mod source_watch;
 pub mod stop_results;

@@ -12,10 +12,11 @@ use hyper::header::{
     ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName,
     HeaderValue, WWW_AUTHENTICATE,
 };
-use hyper::{Method, Response, StatusCode};
+use hyper::{Method, Response, StatusCode, Uri};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
+use truemirror_config::is_topic_name;
 
 use super::access::BearerToken;
 use super::history::History;
@@ -36,6 +37,7 @@ truemirror: paths of this endpoint
 /api/v1/history lag and throughput of the last six hours, as JSON
 /api/v1/readiness switch blockers and required actions, as JSON
 /api/v1/applications topics and groups with their clusters, as JSON
+/api/v1/active  the active cluster of a pair, or of its ?topic=, as JSON
 ";
 
 pub(super) struct Endpoint {
@@ -64,9 +66,10 @@ impl Endpoint {
     pub(super) async fn handle(
         &self,
         method: &Method,
-        path: &str,
+        uri: &Uri,
         headers: &HeaderMap,
     ) -> Response<Full<Bytes>> {
+        let path = uri.path();
         let is_page = path == "/" && page::is_wanted(headers);
         // Kubernetes and health checks have no token. The page holds no data, and asks its reader
         // for the token.
@@ -88,6 +91,7 @@ impl Endpoint {
                 | "/api/v1/history"
                 | "/api/v1/readiness"
                 | "/api/v1/applications"
+                | "/api/v1/active"
         );
         if is_known && !matches!(*method, Method::GET | Method::HEAD) {
             let message = "only GET is supported: this endpoint is read-only\n";
@@ -121,13 +125,36 @@ impl Endpoint {
                 let json = report.unwrap_or(Bytes::from_static(b"[]"));
                 self.json(headers, move || Ok(json.into())).await
             }
+            "/api/v1/active" => self.active(uri.query()).await,
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
                 self.json(headers, move || history.encode(Instant::now()))
                     .await
             }
-            _ => text(StatusCode::NOT_FOUND, "not found; / lists the paths\n"),
+            _ => not_found(),
         }
+    }
+
+    async fn active(&self, query: Option<&str>) -> Response<Full<Bytes>> {
+        let Some(source) = &self.sources.active else {
+            return not_found();
+        };
+
+        // A misspelt parameter must not get the answer for all topics. No character of a topic's
+        // name needs percent-encoding.
+        let topic = match query.map(|query| query.strip_prefix("topic=")) {
+            None => None,
+            Some(Some(name)) if is_topic_name(name) => Some(name.to_owned()),
+            Some(_) => {
+                let message = "the only parameter is topic, with the name of one topic\n";
+                return text(StatusCode::BAD_REQUEST, message);
+            }
+        };
+        respond(
+            StatusCode::OK,
+            "application/json",
+            source(topic).await.into(),
+        )
     }
 
     async fn metrics(&self) -> Response<Full<Bytes>> {
@@ -192,6 +219,10 @@ impl Endpoint {
         };
         internal_error(&reason)
     }
+}
+
+fn not_found() -> Response<Full<Bytes>> {
+    text(StatusCode::NOT_FOUND, "not found; / lists the paths\n")
 }
 
 fn internal_error(reason: &str) -> Response<Full<Bytes>> {

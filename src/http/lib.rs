@@ -33,7 +33,8 @@ use self::endpoint::Endpoint;
 use self::history::History;
 pub use self::peers::PeerResponse;
 pub use self::sources::{
-    MetricsRefresh, PeersSource, Readiness, ReadinessSource, ReportSource, Sources, StatusSource,
+    ActiveSource, MetricsRefresh, PeersSource, Readiness, ReadinessSource, ReportSource, Sources,
+    StatusSource,
 };
 
 /// Most connections at the same time. Each costs memory, and more are only needed by clients that
@@ -179,9 +180,10 @@ async fn serve_connection(
         let permit = Arc::clone(&permit);
         async move {
             let method = request.method();
-            let path = request.uri().path();
             permit.set_idle(false);
-            let response = endpoint.handle(method, path, request.headers()).await;
+            let response = endpoint
+                .handle(method, request.uri(), request.headers())
+                .await;
             permit.set_idle(true);
             Ok::<_, Infallible>(response)
         }
@@ -262,6 +264,9 @@ mod tests {
             state_error: None,
             verdicts: None,
             applications: None,
+            active: Some(Arc::new(|topic| {
+                Box::pin(async move { serde_json::to_vec(&topic).unwrap() })
+            })),
         };
         let mut task = JoinSet::new();
         task.spawn(serve(listener, sources, access, stop.clone()));
@@ -447,6 +452,21 @@ mod tests {
             assert_eq!(takes_gzip(&headers), wanted, "{accepted}");
         }
         assert!(!takes_gzip(&HeaderMap::new()));
+    }
+
+    #[tokio::test]
+    async fn only_the_name_of_a_topic_narrows_the_active_cluster() {
+        let running = start(&[]).await;
+        for (query, status, body) in [
+            ("", "200", "null"),
+            ("?topic=orders", "200", "\"orders\""),
+            ("?topics=orders", "400", "the only parameter"),
+            ("?topic=a&topic=b", "400", "the only parameter"),
+        ] {
+            let response = request(running.addr, &format!("GET /api/v1/active{query}")).await;
+            assert!(response.0.contains(status), "{response:?}");
+            assert!(response.1.starts_with(body), "{response:?}");
+        }
     }
 
     #[tokio::test]

@@ -27,6 +27,10 @@ pub type MetricsRefresh = Arc<dyn Fn() + Send + Sync>;
 /// Inspects the clusters, and returns a report as JSON. Must end within seconds.
 pub type ReportSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
+/// Returns the active cluster of a topic, or of all topics, as JSON. Must end within a second or
+/// two.
+pub type ActiveSource = Arc<dyn Fn(Option<String>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+
 /// Whether the process can do its own work. An unreachable source does not matter here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readiness {
@@ -53,6 +57,8 @@ pub struct Sources {
     pub verdicts: Option<ReportSource>,
     /// For `/api/v1/applications`, likewise.
     pub applications: Option<ReportSource>,
+    /// For `/api/v1/active`. Without it the path does not exist.
+    pub active: Option<ActiveSource>,
 }
 
 impl fmt::Debug for Sources {

@@ -74,6 +74,7 @@ pub async fn serve(
         state_error: None,
         verdicts: None,
         applications: None,
+        active: None,
     };
     let access = plain::Access {
         tls: access.tls.map(|tls| tls.0),

@@ -11,6 +11,7 @@
 //! rules   are pure functions of the facts        --> findings
 //! ```
 
+pub mod active;
 pub mod applications;
 mod depth;
 mod facts;

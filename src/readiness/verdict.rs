@@ -307,6 +307,9 @@ pub struct Verdict {
     pub last_command: Option<LastCommand>,
     /// Whether the pair denies writes at the source once that is the standby; `None` if unknown.
     pub fences_source: Option<bool>,
+    /// The value of `mirror.policy.shared_address` at the site of the process.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_shared_address: bool,
     /// The value of `mirror.topics.prefix`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub topic_prefix: String,

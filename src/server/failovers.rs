@@ -173,11 +173,13 @@ impl MirrorService {
         }
 
         let mut mismatches = self.states.model().config_mismatches(mirror);
+        let mut epochs_not_raised = self.states.model().epochs_not_raised(mirror);
         let notes = self.states.model().stop_notes(mirror).into_iter();
         let topics = notes.map(|(topic_name, note)| DescribedStop {
             config_mismatches: MismatchesFields::of(
                 &mismatches.remove(&topic_name).unwrap_or_default(),
             ),
+            epochs_not_raised: epochs_not_raised.remove(&topic_name),
             topic_name,
             stop: StopFields::of(&note),
         });

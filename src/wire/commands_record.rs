@@ -51,6 +51,9 @@ mod fields {
             was_held: bool [0..],
             is_released: bool [0..],
         }
+        tagged {
+            0 => generation: i64 [0..],
+        }
     }
 }
 
@@ -109,6 +112,7 @@ fn to_fields(commands: &Commands) -> CommandsFields {
         seen_ms: commands.seen_ms.unwrap_or(NO_TIME),
         was_held: commands.was_held,
         is_released: commands.is_released,
+        generation: commands.stored_generation,
     }
 }
 
@@ -130,6 +134,7 @@ fn from_fields(fields: &CommandsFields) -> Commands {
         seen_ms: Some(fields.seen_ms).filter(|time| *time >= 0),
         was_held: fields.was_held,
         is_released: fields.is_released,
+        stored_generation: fields.generation,
     }
 }
 
@@ -154,6 +159,7 @@ mod tests {
             seen_ms: Some(5),
             was_held: true,
             is_released: true,
+            stored_generation: 1_700_000_000_001,
         };
         let keys: [(Scope, &[u8]); 2] = [
             (Scope::NewTopics, &[0, 40, 0, 1, b'm', 255, 255]),

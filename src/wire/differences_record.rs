@@ -9,7 +9,7 @@ use truemirror_domain::state_topic::differences::{
 use crate::schema::wire_struct;
 
 /// The kinds by their stored numbers.
-const KINDS: [(i8, DifferenceKind); 21] = [
+const KINDS: [(i8, DifferenceKind); 22] = [
     (0, DifferenceKind::NoLeader),
     (1, DifferenceKind::LeaderSilent),
     (2, DifferenceKind::Unreplicated),
@@ -31,6 +31,7 @@ const KINDS: [(i8, DifferenceKind); 21] = [
     (18, DifferenceKind::UnmirroredInput),
     (19, DifferenceKind::TopicFailed),
     (20, DifferenceKind::BatchLimit),
+    (21, DifferenceKind::ProducerIds),
 ];
 
 wire_struct! {

@@ -32,6 +32,7 @@ pub mod sasl;
 pub mod schema;
 pub mod selection_record;
 pub mod shard_record;
+pub mod shared_address_record;
 pub mod state_record;
 pub mod stop_record;
 pub mod switch_record;

@@ -45,6 +45,7 @@ use crate::differences_record::DifferencesFields;
 use crate::group_record::INHERITED;
 use crate::rescue_record::EarlyRescueFields;
 use crate::selection_record::SelectionFields;
+use crate::shared_address_record::{EpochsNotRaisedFields, ReadFenceFields};
 use crate::state_record::{self, StateRecordError, decode_fields, encode_fields};
 use crate::stop_record::StopFields;
 use crate::unmirrored_record::{
@@ -65,7 +66,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 39] = [
+const KINDS: [NoteKind; 41] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -105,6 +106,8 @@ const KINDS: [NoteKind; 39] = [
     NoteKind::Resumed,
     NoteKind::SourceWiped,
     NoteKind::LeftFence,
+    NoteKind::ReadFence,
+    NoteKind::EpochsNotRaised,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -148,6 +151,8 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::Resumed => 94,
         NoteKind::SourceWiped => 95,
         NoteKind::LeftFence => 96,
+        NoteKind::ReadFence => 97,
+        NoteKind::EpochsNotRaised => 98,
     }
 }
 
@@ -214,6 +219,14 @@ fn encode_value(key: &NoteKey, note: &Note) -> Result<Option<Bytes>, EncodeError
         Note::KeptCopy(copy) => encode_fields(&KeptCopyFields::of(copy)).map(Some),
         Note::OldRecords(records) => encode_fields(&OldRecordsFields::of(records)).map(Some),
         Note::LeftFence(fence) => encode_fields(&FenceFields::of(fence)).map(Some),
+        Note::ReadFence(principals) => {
+            let principals = principals.clone();
+            encode_fields(&ReadFenceFields { principals }).map(Some)
+        }
+        Note::EpochsNotRaised(reason) => {
+            let reason = Arc::clone(reason);
+            encode_fields(&EpochsNotRaisedFields { reason }).map(Some)
+        }
         Note::SourceWiped(topics) => encode_fields(&WipedFields {
             topics: topics.clone(),
         })
@@ -269,6 +282,14 @@ fn decode_value(
             let fields: FenceFields = decode_fields(type_id, value)?;
             Some(Note::LeftFence(fields.into_fence()))
         }
+        NoteKind::ReadFence => {
+            let fields: ReadFenceFields = decode_fields(type_id, value)?;
+            Some(Note::ReadFence(fields.principals))
+        }
+        NoteKind::EpochsNotRaised => {
+            let fields: EpochsNotRaisedFields = decode_fields(type_id, value)?;
+            Some(Note::EpochsNotRaised(fields.reason))
+        }
         NoteKind::SourceWiped => {
             let fields: WipedFields = decode_fields(type_id, value)?;
             Some(Note::SourceWiped(fields.topics))
@@ -301,6 +322,8 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::OldRecords(_)
         | Note::LeftFence(_)
         | Note::SourceWiped(_)
+        | Note::ReadFence(_)
+        | Note::EpochsNotRaised(_)
         | Note::SourceRetention(_) => return None,
         Note::Ended
         | Note::Returned
@@ -367,6 +390,8 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         | NoteKind::OldRecords
         | NoteKind::LeftFence
         | NoteKind::SourceWiped
+        | NoteKind::ReadFence
+        | NoteKind::EpochsNotRaised
         | NoteKind::SourceRetention => return None,
         NoteKind::Ended => Note::Ended,
         NoteKind::Returned => Note::Returned,
@@ -641,6 +666,8 @@ mod tests {
                 (differences, 78),
                 (retention, 85),
                 (mismatches, 86),
+                (Note::ReadFence(vec!["User:shop".into()]), 97),
+                (Note::EpochsNotRaised("no follower".into()), 98),
             ])
         {
             let key = note.kind().of(&"m".into(), &"t".into());

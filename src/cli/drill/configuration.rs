@@ -71,6 +71,7 @@ pub(super) fn reset_keys_of_real_topics(config: &mut Config) {
         mirror.topics.join_exclude = NamePatterns::default();
         mirror.acls.ignore_principals = NamePatterns::default();
         mirror.policy.fence_standby = false;
+        mirror.policy.shared_address = false;
         mirror.policy.keep_deleted = None;
     }
 }

@@ -8,8 +8,6 @@ use truemirror_terminal::output::counted;
 
 use super::topics::TopicArgs;
 
-pub(super) const RESTART: &str = "A client that is not restarted may lose writes or skip records.";
-
 #[derive(Debug)]
 pub(super) struct Clusters {
     /// The verdict from before the command. Without a process that gives one, it has only the name
@@ -40,6 +38,10 @@ impl Clusters {
 
     pub(super) const fn is_pair(&self) -> bool {
         self.verdict.pair.is_some()
+    }
+
+    pub(super) const fn has_shared_address(&self) -> bool {
+        self.verdict.has_shared_address
     }
 
     /// True if the names of the clusters are enough to tell the mirror.
@@ -128,11 +130,12 @@ impl Clusters {
         )
     }
 
-    /// The line with the address of the destination; empty if the process does not give it. Clients
-    /// can need another listener, so the line says whose address it is.
+    /// The line with the address of the destination; empty if the process does not give it, or if
+    /// clients keep their address. Clients can need another listener, so the line says whose
+    /// address it is.
     pub(super) fn address(&self) -> String {
         let servers = &self.verdict.destination.bootstrap_servers;
-        if servers.is_empty() {
+        if servers.is_empty() || self.has_shared_address() {
             return String::new();
         }
         format!(
@@ -142,11 +145,24 @@ impl Clusters {
         )
     }
 
+    /// The sentence about clients that keep running.
+    pub(super) const fn restart_advice(&self) -> &'static str {
+        if self.has_shared_address() {
+            "Restart the clients that fail, and the exceptions in docs/guide/one-address.md#clients"
+        } else {
+            "A client that is not restarted may lose writes or skip records."
+        }
+    }
+
     /// The last lines of a command whose topics are writable.
     pub(super) fn start_clients(&self) -> String {
+        let destination = self.names().destination;
+        let advice = self.restart_advice();
+        if self.has_shared_address() {
+            return format!("Clients follow the shared address to {destination}. {advice}\n");
+        }
         format!(
-            "Start the clients that use these topics on {}. {RESTART}\n{}",
-            self.names().destination,
+            "Start the clients that use these topics on {destination}. {advice}\n{}",
             self.address()
         )
     }

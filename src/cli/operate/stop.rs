@@ -14,7 +14,6 @@ use truemirror_wire::mirror_rpc::AbandonSourceRequest;
 
 use super::arguments::StopFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
-use super::clusters::RESTART;
 use super::consent::Consent;
 use super::console::{Output, eprint, print};
 use super::findings::Haste;
@@ -326,9 +325,10 @@ impl TopicCommand<'_> {
             destination,
         } = self.clusters.names();
         format!(
-            "{CHECKLIST}{RESTART}\n\
+            "{CHECKLIST}{}\n\
              {}Do not start clients on {destination} until the topics are writable.\n\
              To wait for that and see which records were left on {source}, run: {}\n",
+            self.clusters.restart_advice(),
             self.clusters.address(),
             self.repeat_command(flags)
         )
@@ -382,7 +382,8 @@ impl TopicCommand<'_> {
         let (exit_code, last_lines) = if !is_writable {
             (exit::FAILED, String::new())
         } else if let Some(text) = results.owed_above(flags.limits.max_loss, names) {
-            eprint(&format!("{}{text} {RESTART}\n", clusters.prefix()))?;
+            let advice = clusters.restart_advice();
+            eprint(&format!("{}{text} {advice}\n", clusters.prefix()))?;
             (exit::INCOMPLETE, clusters.address())
         } else if has_failed_over {
             (exit::DONE, format!("\n{}", clusters.start_clients()))

@@ -87,7 +87,7 @@ impl<'p> Preview<'p> {
             clusters,
             ..
         } = self.command;
-        if self.flags.raise_epochs {
+        if self.flags.raise_epochs || clusters.has_shared_address() {
             print(&Box::pin(epochs::forecast(server, mirror, selection)).await)?;
         }
         self.show_forecast()?;

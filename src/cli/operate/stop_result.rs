@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
+use truemirror_domain::failover::epochs::not_raised_warnings;
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::side::BySide;
@@ -40,6 +41,8 @@ pub(super) struct Results {
     /// See [`Self::distrust_earlier`].
     may_be_outdated: bool,
     config_mismatches: BTreeMap<Arc<str>, Vec<ConfigMismatch>>,
+    /// The reason of each topic.
+    epochs_not_raised: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 /// One partition with its name.
@@ -58,6 +61,8 @@ pub(super) struct ResultJson<'r> {
     loss: LossReport,
     partitions: Vec<PartitionJson<'r>>,
     outside_positions: Positions,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    epochs_not_raised: BTreeMap<&'r str, &'r str>,
 }
 
 #[derive(Serialize)]
@@ -121,6 +126,9 @@ impl Results {
                 results
                     .config_mismatches
                     .insert(Arc::clone(&name), mismatches);
+            }
+            if let Some(reason) = described.epochs_not_raised {
+                results.epochs_not_raised.insert(Arc::clone(&name), reason);
             }
             match described.stop.into_note().result {
                 Some(result) => results.topics.extend([(name, result)]),
@@ -230,7 +238,8 @@ impl Results {
                  To see the result, run: truemirror status\n"
             ));
         }
-        for warning in config_mismatch::warnings(&self.config_mismatches, destination) {
+        let of_configs = config_mismatch::warnings(&self.config_mismatches, destination);
+        for warning in [of_configs, not_raised_warnings(&self.epochs_not_raised)].concat() {
             text.push_str(&format!("WARNING: {warning}\n"));
         }
 
@@ -304,6 +313,11 @@ impl Results {
             loss: self.loss().into(),
             partitions: partitions.collect(),
             outside_positions,
+            epochs_not_raised: self
+                .epochs_not_raised
+                .iter()
+                .map(|(topic, reason)| (&**topic, &**reason))
+                .collect(),
         }
     }
 }

@@ -161,7 +161,7 @@ impl SwitchCommand<'_> {
             if !flags.topics.all {
                 print(&Box::pin(self.split_warning(&result.topics)).await)?;
             }
-            if flags.raise_epochs {
+            if flags.raise_epochs || self.clusters.has_shared_address() {
                 print(&Box::pin(epochs::forecast(self.server, mirror, &self.selection)).await)?;
             }
 
@@ -189,9 +189,13 @@ impl SwitchCommand<'_> {
             } else {
                 ", and the"
             };
+            let movement = if self.clusters.has_shared_address() {
+                "follow the shared address".to_owned()
+            } else {
+                format!("must be moved from {source}")
+            };
             eprint(&format!(
-                "The switch makes {destination} active{whose} clients must be moved from \
-                 {source}.\n"
+                "The switch makes {destination} active{whose} clients {movement}.\n"
             ))?;
             self.consent.obtain(&format!("switch to {destination}"))?;
             result = self.send(Request::Switch).await?;

@@ -115,6 +115,7 @@ fn grace_of(kind: DifferenceKind, usual: Duration) -> Duration {
         DifferenceKind::Unreplicated
         | DifferenceKind::LogBehind
         | DifferenceKind::JobFailed
+        | DifferenceKind::ProducerIds
         | DifferenceKind::FinalConfigs => SHORT_GRACE,
         DifferenceKind::OpenTransaction => LONGEST_TRANSACTION,
         _ => usual,

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 use super::snapshot::StateTopic;
 use super::snapshot::{Direction, Link, Log, Site, Snapshot, TopicFacts};
-use crate::state_topic::commands::{Commands, Promotion, PromotionCause};
+use crate::state_topic::commands::{Commands, Promotion, PromotionCause, highest_generation};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
 use crate::topics::ending::has_ended;
@@ -402,6 +402,7 @@ impl Positions {
             seen_ms,
             was_held: false,
             is_released: cause == PromotionCause::Release || ours.is_released(),
+            stored_generation: self.generation().saturating_add(1),
         }
     }
 
@@ -410,8 +411,14 @@ impl Positions {
         Commands {
             turn,
             seen_ms: self.theirs.own().map(|last| last.time_ms),
+            stored_generation: self.generation(),
             ..Commands::default()
         }
+    }
+
+    /// The generation of [`Self::direction`]; 0 before the first command.
+    pub(super) fn generation(&self) -> i64 {
+        highest_generation([self.ours.commands, self.theirs.commands])
     }
 
     /// True if the pair has a command that the record of this site does not have.

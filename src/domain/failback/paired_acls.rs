@@ -9,7 +9,7 @@ use super::planner::Plan;
 use crate::access::acls::{AclChanges, AclRule};
 use crate::migration::acls::ActiveTopics;
 use crate::side::BySide;
-use crate::topics::write_fence::is_denial;
+use crate::topics::read_fence::may_be_fence;
 
 pub struct PairedAcls {
     active_topics: ActiveTopics,
@@ -73,7 +73,7 @@ impl PairedAcls {
                 (false, true) if is_recorded => {
                     changes.remove.insert(rule.clone());
                 }
-                (true, true) if !is_owned && !is_denial(rule) => {
+                (true, true) if !is_owned && !may_be_fence(rule) => {
                     changes.own.insert(rule.clone());
                 }
                 // The other mirror would take a record without its ACL for a revocation.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::side::{BySide, Side};
-use crate::state_topic::commands::Commands;
+use crate::state_topic::commands::{Commands, highest_generation};
 use crate::state_topic::values::{MirrorValue, TopicValue};
 use crate::topics::ending::is_gone;
 use crate::types::TopicId;
@@ -207,6 +207,20 @@ pub struct Snapshot {
     /// The mirror runs a switch of all topics that has not stopped them yet.
     pub is_switching_all: bool,
     pub state_topics: BySide<StateTopic>,
+}
+
+impl Snapshot {
+    /// The generation for an operator's choice of a cluster at this time.
+    pub fn next_generation(&self, now_ms: i64) -> i64 {
+        let of_topics = self
+            .topics
+            .values()
+            .flat_map(|facts| [facts.source.commands, facts.destination.commands]);
+        let of_new_topics = [self.source_commands, self.destination_commands];
+
+        let highest = highest_generation(of_topics.chain(of_new_topics));
+        now_ms.max(highest.saturating_add(1))
+    }
 }
 
 /// The state topic of one site, compared with the topic id that the other site has noted for it.

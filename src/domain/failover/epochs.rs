@@ -11,8 +11,11 @@
 //! the first replica on request. So another replica comes first, is elected, and gives the
 //! partition back.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::names::abridged;
 use crate::state_topic::leader_epochs::Origin;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -161,6 +164,23 @@ pub fn of_consumer(
 ) -> LeaderEpoch {
     let before = before.filter(|(_, end)| *end >= copy_end);
     before.map_or(current, |(epoch, _)| epoch)
+}
+
+/// The warnings about topics whose stop has not raised the epochs, one for each reason.
+pub fn not_raised_warnings(reasons: &BTreeMap<Arc<str>, Arc<str>>) -> Vec<String> {
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (topic, reason) in reasons {
+        by_reason.entry(reason).or_default().push(topic);
+    }
+
+    let warnings = by_reason.into_iter().map(|(reason, topics)| {
+        format!(
+            "the leader epochs of {} were not raised: {reason}. Restart the running consumers, or \
+             they may skip or reprocess records",
+            abridged(&topics, 5)
+        )
+    });
+    warnings.collect()
 }
 
 /// A rough estimate of the time in which the epochs of partitions rise by these steps.

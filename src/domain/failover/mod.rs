@@ -9,6 +9,7 @@ pub mod forgotten_producers;
 pub mod loss;
 pub mod observation;
 pub mod outside_positions;
+pub mod producer_ids;
 pub mod rights;
 pub mod source_liveness;
 pub mod stop_result;

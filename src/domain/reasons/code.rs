@@ -130,6 +130,7 @@ codes! {
     NotFenced = "not-fenced",
     BatchLimitLowered = "batch-limit-lowered",
     StricterBrokers = "stricter-brokers",
+    ProducerIdsUnproved = "producer-ids-unproved",
 }
 
 impl Code {

@@ -290,7 +290,10 @@ impl Code {
                 loss: LossEffect::Unknown,
                 ..usual
             },
-            Self::LateStart | Self::CommitsAhead | Self::UnconfirmedOffsets => Rules {
+            Self::LateStart
+            | Self::CommitsAhead
+            | Self::UnconfirmedOffsets
+            | Self::ProducerIdsUnproved => Rules {
                 in_failover: InFailover::Warns,
                 ..usual
             },

@@ -56,6 +56,7 @@ impl Draft<'_> {
             turn,
             seen_ms: of_turn.and_then(|commands| commands.seen_ms),
             was_held: true,
+            stored_generation: of_turn.map_or(0, |commands| commands.generation()),
             ..Commands::default()
         };
         self.set_commands(key, Some(held));

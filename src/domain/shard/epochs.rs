@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::Draft;
+use crate::state_topic::notes::Note;
 use crate::state_topic::values::{Origin, Raise};
 use crate::types::LeaderEpoch;
 
@@ -16,6 +17,8 @@ pub enum EpochChange {
     Copied,
     /// truemirror is about to change the replica order of these partitions.
     Begin(Vec<Origin>),
+    /// The epoch of a partition stays too low, for this reason.
+    Fail(Arc<str>),
     /// The elections are over, and these partitions are not set back yet. `was_due` is false if the
     /// elections only set partitions back.
     End { left: Vec<Origin>, was_due: bool },
@@ -26,12 +29,18 @@ impl Draft<'_> {
     /// start has ended.
     #[doc(hidden)]
     pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
+        let record = self.topic(mirror, topic);
+        let is_due = record.is_some_and(|record| record.leader_epochs.raise == Raise::Due);
+        if is_due && let EpochChange::Fail(reason) = &change {
+            self.set_note(mirror, topic, Note::EpochsNotRaised(Arc::clone(reason)));
+        }
+
         self.update_topic(mirror, topic, |new| {
             let epochs = &mut new.leader_epochs;
             match change {
                 EpochChange::Source(source) => epochs.source = source.into(),
                 EpochChange::Copied if epochs.raise == Raise::Wanted => epochs.raise = Raise::Due,
-                EpochChange::Copied => {}
+                EpochChange::Copied | EpochChange::Fail(_) => {}
                 EpochChange::Begin(origins) => epochs.origins = origins.into(),
                 EpochChange::End { left, was_due } => {
                     epochs.origins = left.into();

@@ -19,6 +19,7 @@ mod notes;
 mod partitions;
 mod permits;
 mod promotions;
+mod read_fence;
 mod read_only;
 mod refusal;
 mod source_watch;

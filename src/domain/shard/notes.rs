@@ -143,6 +143,7 @@ impl Draft<'_> {
                 // An older version leaves this note at a start. A switch sets it after its stop.
                 NoteKind::Switched,
                 NoteKind::UnreadEndsAccepted,
+                NoteKind::EpochsNotRaised,
             ]
         } else {
             &[
@@ -157,6 +158,7 @@ impl Draft<'_> {
                 NoteKind::Revived,
                 NoteKind::Switched,
                 NoteKind::UnreadEndsAccepted,
+                NoteKind::EpochsNotRaised,
             ]
         };
 

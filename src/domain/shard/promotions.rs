@@ -23,6 +23,10 @@ pub struct Command {
     /// Both sites as the process knows them. The draft replaces the records of this site by the
     /// current ones.
     pub snapshot: Snapshot,
+    /// See [`Snapshot::next_generation`].
+    pub generation: i64,
+    /// Running consumers follow the move, so they need higher leader epochs.
+    pub has_shared_address: bool,
 }
 
 impl Draft<'_> {
@@ -91,6 +95,11 @@ impl Draft<'_> {
         if is_only_claimed && !options.dry_run {
             self.withdraw_claim(mirror, topic);
         }
+        let is_move = command.cause != PromotionCause::Release;
+        let options = StopOptions {
+            raise_epochs: options.raise_epochs || (is_move && command.has_shared_address),
+            ..options
+        };
         match self.stop_topic(mirror, topic, addition, options) {
             // The mirror has never copied into this topic, so it is writable.
             Err(Refusal::UnknownTopic)
@@ -103,7 +112,12 @@ impl Draft<'_> {
             self.activate_unmirrored(mirror, topic);
             let commands =
                 topic_after_command(command.snapshot.link, &facts, command.cause, command.now_ms);
-            self.record_promotion(mirror, topic, &facts, commands);
+            self.record_promotion(
+                mirror,
+                topic,
+                &facts,
+                commands.raised_to(command.generation),
+            );
         }
         Ok(())
     }
@@ -145,7 +159,7 @@ impl Draft<'_> {
             ..command.snapshot
         };
         let commands = new_topics_after_command(&snapshot, command.cause, command.now_ms);
-        self.set_commands(key, Some(commands));
+        self.set_commands(key, Some(commands.raised_to(command.generation)));
 
         // Each claim was planned before this command, and would begin to copy into a topic that the
         // command has given to the clients.

@@ -55,14 +55,42 @@ pub struct Commands {
     /// Somebody has made the copy writable without truemirror. No later command at this site
     /// chooses a side.
     pub is_released: bool,
+    /// See [`Self::generation`]. 0 in the records of version 0.5.0 and earlier.
+    pub stored_generation: i64,
 }
 
 impl Commands {
+    /// The rank of the last choice of a cluster that this site knows. A command, or the `start`
+    /// that ends a conflict, outranks all that its site knows. It is also at least its time in
+    /// milliseconds, which orders it after commands that a split or a lost state topic hides.
+    pub fn generation(&self) -> i64 {
+        let seen_ms = self.seen_ms.unwrap_or(0);
+        let by_times = match self.own {
+            Some(own) => own.time_ms.max(seen_ms.saturating_add(1)),
+            None => seen_ms,
+        };
+        by_times.max(self.stored_generation)
+    }
+
+    /// The same record with at least this generation.
+    pub fn raised_to(self, generation: i64) -> Self {
+        Self {
+            stored_generation: self.generation().max(generation),
+            ..self
+        }
+    }
+
     /// True if the mirror with this `record` still copies in the turn in which it has set the held
     /// configs.
     pub fn holds(&self, record: &TopicValue) -> bool {
         self.was_held && self.turn == record.turn && record.desired != DesiredState::Stopped
     }
+}
+
+/// 0 if there is no record.
+pub(crate) fn highest_generation(records: impl IntoIterator<Item = Option<Commands>>) -> i64 {
+    let generations = records.into_iter().flatten().map(|one| one.generation());
+    generations.max().unwrap_or(0)
 }
 
 /// A command that has sent clients to this cluster.

@@ -38,6 +38,8 @@ pub enum DifferenceKind {
     TopicFailed,
     /// The destination does not accept the source's `max.message.bytes`.
     BatchLimit,
+    /// The standby's producer IDs are not proved to be above those of the active cluster.
+    ProducerIds,
 }
 
 /// The read that shows a difference.
@@ -72,7 +74,8 @@ impl DifferenceKind {
             | Self::FinalConfigs
             | Self::UnmirroredInput
             | Self::TopicFailed
-            | Self::BatchLimit => Area::Jobs,
+            | Self::BatchLimit
+            | Self::ProducerIds => Area::Jobs,
         }
     }
 }

@@ -122,6 +122,10 @@ pub enum Note {
     /// The source has lost all recorded topics at once, including these. Topics that it gets
     /// afterwards do not prove that the others were deleted on purpose. The key has no topic.
     SourceWiped(Vec<TopicId>),
+    /// The principals to which the mirror denies Read on the standby, or is about to.
+    ReadFence(Vec<Arc<str>>),
+    /// Why the last stop could not raise the leader epochs of all partitions.
+    EpochsNotRaised(Arc<str>),
 }
 
 impl Note {
@@ -166,6 +170,8 @@ impl Note {
             Self::Resumed => NoteKind::Resumed,
             Self::LeftFence(_) => NoteKind::LeftFence,
             Self::SourceWiped(_) => NoteKind::SourceWiped,
+            Self::ReadFence(_) => NoteKind::ReadFence,
+            Self::EpochsNotRaised(_) => NoteKind::EpochsNotRaised,
         }
     }
 
@@ -307,6 +313,20 @@ impl Note {
         }
     }
 
+    pub const fn read_fence(&self) -> Option<&Vec<Arc<str>>> {
+        match self {
+            Self::ReadFence(principals) => Some(principals),
+            _ => None,
+        }
+    }
+
+    pub const fn epochs_not_raised(&self) -> Option<&Arc<str>> {
+        match self {
+            Self::EpochsNotRaised(reason) => Some(reason),
+            _ => None,
+        }
+    }
+
     pub const fn left_fence(&self) -> Option<&LeftFence> {
         match self {
             Self::LeftFence(fence) => Some(fence),
@@ -358,6 +378,8 @@ pub enum NoteKind {
     Resumed,
     LeftFence,
     SourceWiped,
+    ReadFence,
+    EpochsNotRaised,
 }
 
 impl NoteKind {
@@ -372,7 +394,10 @@ impl NoteKind {
     /// True if the note stays when the other records of a finished topic are removed.
     pub const fn outlives_finish(self) -> bool {
         self.outlives_mirror()
-            || matches!(self, Self::Finished | Self::LeftFence | Self::LimitRaised)
+            || matches!(
+                self,
+                Self::Finished | Self::LeftFence | Self::LimitRaised | Self::ReadFence
+            )
     }
 
     /// The key of this note about a whole mirror.

@@ -9,6 +9,7 @@ pub mod drill;
 pub mod ending;
 pub mod kept_copy;
 pub mod prefix;
+pub mod read_fence;
 pub mod read_only;
 pub mod replication;
 pub mod rescue;

@@ -214,7 +214,7 @@ impl Holders {
 
 /// The principals that these ACLs allow one of the operations. Denials do not count: the fence
 /// itself is one, and a denial for one host leaves the others open.
-fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
+pub(super) fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
     let fitting = rules
         .iter()
         .filter(|rule| operations.iter().any(|operation| allows(rule, *operation)));

@@ -50,7 +50,7 @@ pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unav
         match survey(context, &records).await {
             Ok(survey) => break Box::pin(elect(context, &records, survey, deadline)).await?,
             Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
-            Err(reason) => break give_up(mirror, &records, &reason),
+            Err(reason) => break give_up(context, &records, &reason).await?,
         }
     };
 
@@ -65,16 +65,25 @@ pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unav
     states.change_epochs(mirror, changes).await
 }
 
-/// Warns that no election takes place. Returns the recorded origins, for a later attempt.
-fn give_up(mirror: &str, records: &TopicRecords, reason: &str) -> Origins {
+/// Reports that no election takes place. Returns the recorded origins, for a later attempt.
+async fn give_up(
+    context: &MirrorContext,
+    records: &TopicRecords,
+    reason: &str,
+) -> Result<Origins, Unavailable> {
+    let MirrorContext { states, mirror, .. } = context;
     let mut origins = Origins::new();
+    let mut failures = Vec::new();
     for (topic, record) in records {
         if is_due(record) {
             warn!(%mirror, %topic, %reason, "{NOT_RAISED}");
+            failures.push((Arc::clone(topic), EpochChange::Fail(reason.into())));
         }
         origins.insert(Arc::clone(topic), record.leader_epochs.origins.to_vec());
     }
-    origins
+
+    states.change_epochs(mirror, failures).await?;
+    Ok(origins)
 }
 
 /// Runs the elections. Returns the partitions that are not set back.
@@ -130,6 +139,7 @@ async fn elect(
         }
     }
     report.log(mirror, begun);
+    states.change_epochs(mirror, report.failures()).await?;
 
     elections
         .participants
@@ -205,7 +215,7 @@ fn origins_by_topic(participants: &Participants) -> Origins {
     origins
 }
 
-/// The outcome for the log.
+/// The outcome for the log and for the command's result.
 #[derive(Debug, Default)]
 struct RaiseReport {
     /// The number of partitions that have the needed epoch.
@@ -226,6 +236,12 @@ impl RaiseReport {
                     .push(partition.partition);
             }
         }
+    }
+
+    fn failures(&self) -> Vec<(Arc<str>, EpochChange)> {
+        let keys = self.not_raised.keys();
+        keys.map(|(topic, reason)| (Arc::clone(topic), EpochChange::Fail(reason.as_str().into())))
+            .collect()
     }
 
     fn log(&self, mirror: &str, begun: Instant) {

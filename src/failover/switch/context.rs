@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_config::{NameFilter, NamePatterns};
+use truemirror_domain::failover::epochs::not_raised_warnings;
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
@@ -73,6 +74,14 @@ impl Switcher {
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
         groups.copy(topics).await.map_err(event_of)
+    }
+
+    /// The warnings about these sorted topics, if their stop has not raised all leader epochs.
+    pub(super) fn epoch_warnings(&self, topics: &[Arc<str>]) -> Vec<String> {
+        let context = self.context();
+        let mut reasons = context.states.model().epochs_not_raised(&context.mirror);
+        reasons.retain(|topic, _| topics.binary_search(topic).is_ok());
+        not_raised_warnings(&reasons)
     }
 
     /// Applies the rules of `status` to fresh offsets of all groups, so that none skips a record.

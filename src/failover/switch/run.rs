@@ -414,7 +414,12 @@ impl<'s> SwitchRun<'s> {
             sleep(POLL_PAUSE).await;
         }
 
-        for warning in self.switcher.config_warnings(&self.switch.topics) {
+        let topics = &self.switch.topics;
+        let warnings = [
+            self.switcher.config_warnings(topics),
+            self.switcher.epoch_warnings(topics),
+        ];
+        for warning in warnings.concat() {
             self.add_warning(warning);
         }
         self.warn_of_late_records().await;

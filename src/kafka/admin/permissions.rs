@@ -37,6 +37,7 @@ pub const DESCRIBE: Operation = Operation::new("Describe", 8);
 pub const CLUSTER_ACTION: Operation = Operation::new("ClusterAction", 9);
 pub const DESCRIBE_CONFIGS: Operation = Operation::new("DescribeConfigs", 10);
 pub const ALTER_CONFIGS: Operation = Operation::new("AlterConfigs", 11);
+pub const IDEMPOTENT_WRITE: Operation = Operation::new("IdempotentWrite", 12);
 
 /// The operations that a mirror needs on a topic of its source.
 pub const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];

@@ -16,6 +16,8 @@ pub(super) struct LaterKeys {
     pub(super) join_exclude: plain::NamePatterns,
     pub(super) ignore_principals: plain::NamePatterns,
     pub(super) fence_standby: bool,
+    pub(super) shared_address: bool,
+    pub(super) standby_readers: plain::NamePatterns,
     pub(super) keep_deleted: Option<Duration>,
     pub(super) is_groups_interval_fixed: bool,
     /// `None` stands for the default.
@@ -40,6 +42,8 @@ impl LaterKeys {
             join_exclude: mirror.topics.join_exclude.clone(),
             ignore_principals: mirror.acls.ignore_principals.clone(),
             fence_standby: mirror.policy.fence_standby,
+            shared_address: mirror.policy.shared_address,
+            standby_readers: mirror.policy.standby_readers.clone(),
             keep_deleted: mirror.policy.keep_deleted,
             is_groups_interval_fixed: mirror.groups.is_interval_fixed,
             groups_max_wait: Some(mirror.groups.max_wait),

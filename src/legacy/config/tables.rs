@@ -449,6 +449,8 @@ impl Mirror {
                 on_divergence: self.policy.on_divergence,
                 rescue: self.policy.rescue,
                 fence_standby: keys.fence_standby,
+                shared_address: keys.shared_address,
+                standby_readers: keys.standby_readers,
                 keep_deleted: keys.keep_deleted,
             },
             retry: self.retry,

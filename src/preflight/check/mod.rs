@@ -27,6 +27,7 @@ mod readiness;
 mod records;
 mod report;
 mod service_access;
+mod shared_address;
 mod short;
 mod state;
 mod table;
@@ -307,6 +308,7 @@ async fn check_copy(
     acls_and_quotas::quotas(clusters, report).await;
     read_only::check(clusters, report).await;
     write_fence::check(clusters, &planned, report).await;
+    Box::pin(shared_address::check(clusters, &planned, report)).await;
     divergence::check(clusters, &planned, report).await;
     let measured = Measured {
         has_failed_acl_sync,

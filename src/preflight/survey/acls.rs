@@ -8,7 +8,7 @@ use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::access::first_acls::first_acls;
 use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::BySide;
-use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_domain::topics::read_fence::may_be_fence;
 use truemirror_kafka::admin::default_access::DefaultAccess;
 
 use super::MirrorClusters;
@@ -21,7 +21,7 @@ pub(crate) struct AclPlan {
 
 pub(crate) struct FirstAcls {
     pub(crate) rules: BTreeSet<AclRule>,
-    /// What the destination allows on their resources so far.
+    /// The destination's decision about their resources so far.
     pub(crate) access: DefaultAccess,
 }
 
@@ -73,8 +73,8 @@ fn changes(
     };
     let mut changes = acl_step(facts, |rule| clusters.mirror.acls.filter.matches(rule));
 
-    // Write fences are not copied, and an ACL that another mirror claims is not removed.
-    if changes.create.iter().any(is_denial) {
+    // Fences are not copied, and an ACL that another mirror claims is not removed.
+    if changes.create.iter().any(may_be_fence) {
         changes.create = &changes.create - &clusters.states.fence_rules(source_states);
     }
     changes.remove.retain(|rule| !claims.has(rule));

@@ -119,6 +119,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         | Kind::Config
         | Kind::Acl
         | Kind::JobFailed
+        | Kind::ProducerIds
         | Kind::UnmirroredInput => Task,
     }
 }
@@ -209,6 +210,10 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>) -> String {
         Kind::BatchLimit => {
             format!("{destination} accepts only smaller batches in {topics} than {source} does")
         }
+        Kind::ProducerIds => format!(
+            "a producer that follows a move to {destination} may share its producer ID, and lose \
+             acknowledged records"
+        ),
         Kind::JobFailed | Kind::TopicFailed => return example.detail.to_owned(),
     };
 
@@ -293,6 +298,9 @@ fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison
             "a larger batch cannot be mirrored, and producers cannot send one on {destination}. To \
              rule that out, lower max.message.bytes on {source}"
         ),
+        Kind::ProducerIds => "truemirror advances the standby's IDs by itself. If you must move \
+                              before this message ends, stop the producers first"
+            .to_owned(),
         Kind::JobFailed if is_failure_of(alike.example.0, JobName::Acls) => format!(
             "fix the reported cause; truemirror retries automatically\n\
              or manage the ACLs on {destination} yourself, and turn the sync off by removing \
@@ -382,5 +390,6 @@ const fn code_of(kind: Kind) -> Code {
         Kind::UnmirroredInput => Code::InputNotMirrored,
         Kind::TopicFailed => Code::PartitionFailed,
         Kind::BatchLimit => Code::BatchLimitLowered,
+        Kind::ProducerIds => Code::ProducerIdsUnproved,
     }
 }

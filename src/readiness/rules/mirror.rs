@@ -34,6 +34,7 @@ use super::pair::pair_findings;
 use super::partition_counts::count_partitions;
 use super::pending_offsets::pending_offset_findings;
 use super::processes::{process_findings, processes};
+use super::read_fence::read_fence_findings;
 use super::recreated::recreated_findings;
 use super::rights::{AclSync, rights_findings};
 use super::shortfall::await_move;
@@ -87,6 +88,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
         copies_commits: facts.is_local.then_some(facts.setup.mirror.groups.sync),
         processes: processes(facts),
         fences_source: fences_source(facts),
+        has_shared_address: facts.setup.mirror.policy.shared_address,
         last_command: last_command(facts),
         read_age_seconds: read_ages(facts),
         topic_prefix: facts.setup.mirror.topics.filter.prefix.text().to_owned(),
@@ -232,6 +234,7 @@ fn add_topic_findings(
     findings.extend(broker_limits_finding(facts, moving));
     findings.extend(old_fence_finding(facts, moving, unchecked));
     findings.extend(unfenced_findings(facts, survey));
+    findings.extend(read_fence_findings(facts, survey));
     findings.extend(kept_acls_finding(facts));
     findings.extend(task_findings(facts, unchecked));
     findings.extend(late_start_finding(facts, moving, unchecked));

@@ -41,6 +41,7 @@ pub(crate) mod partition_counts;
 pub(crate) mod pending_offsets;
 pub(crate) mod probes;
 pub(crate) mod processes;
+pub(crate) mod read_fence;
 pub(crate) mod recreated;
 pub(crate) mod rescue_topics;
 pub(crate) mod rights;

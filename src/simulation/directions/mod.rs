@@ -9,6 +9,7 @@
 //! 3. Two mirrors never have the topic at once.
 //! 4. From each state the pair becomes ready, by itself or by the command that `status` prints.
 
+mod following;
 mod old_version;
 mod site;
 mod world;

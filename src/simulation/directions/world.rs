@@ -104,16 +104,18 @@ impl Event {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct World {
-    sites: [Site; 2],
+    pub(super) sites: [Site; 2],
     pub(super) budget: Budget,
     /// The site of the last successful command.
-    clients: usize,
+    pub(super) clients: usize,
     /// The site of the last command for all topics.
     new_clients: usize,
     /// The last command went to a process of version 0.3.0, which has recorded nothing.
-    is_command_lost: bool,
+    pub(super) is_command_lost: bool,
     /// Counts the commands.
-    now_ms: i64,
+    pub(super) now_ms: i64,
+    /// How far the clock of each site is ahead.
+    pub(super) clock_offsets_ms: [i64; 2],
     /// Counts the topics that administrators have created.
     generation: u8,
 }
@@ -143,6 +145,7 @@ impl World {
             new_clients: 0,
             is_command_lost: false,
             now_ms: 0,
+            clock_offsets_ms: [0; 2],
             generation: 0,
         };
         world.create_topic(0);
@@ -237,7 +240,7 @@ impl World {
         }
     }
 
-    fn snapshot(&self, site_index: usize) -> Snapshot {
+    pub(super) fn snapshot(&self, site_index: usize) -> Snapshot {
         let here = &self.sites[site_index];
         let there = &self.sites[1 - site_index];
         let view = here.view.clone().unwrap_or_default();
@@ -280,6 +283,10 @@ impl World {
         self.plan(site_index).topics[&*TOPIC]
     }
 
+    pub(super) const fn clock_ms(&self, site_index: usize) -> i64 {
+        self.now_ms + self.clock_offsets_ms[site_index]
+    }
+
     /// A command does not list the source.
     fn command(&mut self, site_index: usize, cause: PromotionCause) -> Command {
         let mut snapshot = self.snapshot(site_index);
@@ -288,10 +295,13 @@ impl World {
         }
 
         self.now_ms += 1;
+        let now_ms = self.clock_ms(site_index);
         Command {
             cause,
-            now_ms: self.now_ms,
+            now_ms,
             is_for_all: cause != PromotionCause::Release,
+            generation: snapshot.next_generation(now_ms),
+            has_shared_address: false,
             snapshot,
         }
     }
@@ -378,7 +388,13 @@ impl World {
             .take
             .take()
             .filter(|take| take.has_read)?;
-        let turn = self.due_turn(site_index, take.is_by_operator);
+        let mut turn = self.due_turn(site_index, take.is_by_operator);
+        if take.is_by_operator && turn.is_some() {
+            self.now_ms += 1;
+            let snapshot = self.snapshot(site_index);
+            let generation = snapshot.next_generation(self.clock_ms(site_index));
+            turn = turn.map(|turn| turn.raised_to(generation));
+        }
         let continues = self.topic_plan(site_index).phase_of_pair.has_turn();
 
         let site = &mut self.sites[site_index];

@@ -29,7 +29,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
-use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_domain::topics::read_fence::may_be_fence;
 use truemirror_kafka::admin::Refusal;
 use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
 use truemirror_kafka::cluster::Lane;
@@ -168,11 +168,11 @@ impl AclCopy {
 
         let owned_without_creation = changes.own.difference(&changes.create).cloned().collect();
         self.own(owned_without_creation).await?;
-        if changes.create.iter().any(is_denial) {
+        if changes.create.iter().any(may_be_fence) {
             let copied = self.denials_of_administrators().await?;
             changes
                 .create
-                .retain(|rule| !is_denial(rule) || copied.contains(rule));
+                .retain(|rule| !may_be_fence(rule) || copied.contains(rule));
         }
         self.retain_unwanted_twice(&mut changes);
         self.show_missing(&changes.create);
@@ -367,7 +367,9 @@ impl AclCopy {
             cluster: &self.context.source,
             timeout: self.context.request_timeout,
         };
-        Ok(&denials.existing().await? - &fences)
+        let mut existing = denials.existing().await?;
+        existing.extend(denials.existing_for_reads().await?);
+        Ok(&existing - &fences)
     }
 
     async fn apply(

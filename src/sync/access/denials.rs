@@ -1,5 +1,6 @@
-//! Creates and removes ACLs that deny Write on topics, and waits until the brokers apply the
-//! change. Must not decide which, nor record them.
+//! Creates and removes ACLs that deny Write or Read on topics, and waits until the brokers apply
+//! the change. The ACLs of one call must deny the same operation. Must not decide which ACLs, nor
+//! record them.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::topics::read_fence::read_denial;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::topics::write_fence::ClusterAcls;
 use truemirror_domain::types::BrokerId;
@@ -30,7 +32,7 @@ enum Expected {
     Absent,
 }
 
-/// The ACLs of one cluster that deny Write on a topic.
+/// The ACLs of one cluster that deny an operation on a topic.
 #[derive(Clone, Copy, Debug)]
 pub struct Denials<'c> {
     pub cluster: &'c Cluster,
@@ -66,11 +68,20 @@ impl Denials<'_> {
         Ok(())
     }
 
-    /// The denials that exist.
+    /// The denials of Write that exist.
     pub async fn existing(self) -> Result<BTreeSet<AclRule>, AclError> {
+        self.existing_like(&rule(&"".into())).await
+    }
+
+    pub(crate) async fn existing_for_reads(self) -> Result<BTreeSet<AclRule>, AclError> {
+        let any = Arc::default();
+        self.existing_like(&read_denial(&any, &any)).await
+    }
+
+    /// The ACLs that differ from `example` at most in their topic and principal.
+    async fn existing_like(self, example: &AclRule) -> Result<BTreeSet<AclRule>, AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
-        let of_any_topic = rule(&"".into());
-        let rules = describe_acls_of_kind(&connection, &of_any_topic, self.timeout).await;
+        let rules = describe_acls_of_kind(&connection, example, self.timeout).await;
         rules.map_err(|error| self.error(&error))
     }
 
@@ -115,7 +126,8 @@ impl Denials<'_> {
 
         // A cluster that rejects ACL changes has also rejected the creation of a recorded denial.
         if matches!(removed, Err(AclError::Round(RoundError::Failed(_))))
-            && let Ok(existing) = self.existing().await
+            && let Some(example) = rules.first()
+            && let Ok(existing) = self.existing_like(example).await
             && !rules.iter().any(|rule| existing.contains(rule))
         {
             return Ok(());

@@ -7,6 +7,7 @@ pub mod denials;
 pub mod left_fences;
 mod lockout_guard;
 pub mod quotas;
+pub mod read_fence;
 pub mod read_only;
 pub mod standby_fence;
 mod standbys;

@@ -115,6 +115,12 @@ impl Jobs {
         self.last_reads().validated_final_configs(blockers);
     }
 
+    /// Takes the reason why the producer IDs of both clusters may overlap.
+    #[doc(hidden)]
+    pub fn compared_producer_ids(&self, doubt: Option<Difference>) {
+        self.last_reads().compared_producer_ids(doubt);
+    }
+
     /// Ends the error of a job that has no work now, and so no round that could succeed.
     pub(crate) fn clear_error(&self, job: JobName) {
         self.last_reads().forget(job);

@@ -23,6 +23,8 @@ pub(crate) struct LastReads {
     conflicting_groups: u64,
     /// The topics whose final configs the destination would not accept.
     final_configs: Option<Dated<Vec<Difference>>>,
+    /// Why the producer IDs of both clusters may overlap.
+    producer_ids: Option<Difference>,
     /// The other site should not wait for the next regular comparison.
     pub(super) has_news: bool,
 }
@@ -88,6 +90,11 @@ impl LastReads {
         self.final_configs = Some(Dated::now(blockers));
     }
 
+    pub(super) fn compared_producer_ids(&mut self, doubt: Option<Difference>) {
+        self.has_news |= doubt.is_some() != self.producer_ids.is_some();
+        self.producer_ids = doubt;
+    }
+
     pub(super) fn ended(&mut self, job: JobName, outcome: &Result<(), RoundError>) {
         let (cause, has_known_cause) = match outcome {
             Ok(()) => {
@@ -148,6 +155,7 @@ impl LastReads {
         reads
             .differences
             .extend(failures.chain(final_configs.flatten()).cloned());
+        reads.differences.extend(self.producer_ids.clone());
 
         if let Some(groups) = &self.unequal_groups {
             reads.ages.insert(JobName::Groups, groups.at.elapsed());

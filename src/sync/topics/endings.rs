@@ -16,7 +16,7 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
-use super::hand_over::rules_of;
+use super::hand_over::{lift_read_fences, rules_of};
 use crate::access::denials::Denials;
 use crate::topics::step_error::StepError;
 
@@ -171,8 +171,10 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     Ok(())
 }
 
-/// Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this name.
+/// Kafka keeps the ACLs of a deleted topic. They would deny access to the next topic of this name.
 async fn remove_denials(context: &Context, records: &Records) -> Result<(), StepError> {
+    lift_read_fences(context, records.keys().collect()).await?;
+
     let mut rules: BySide<Vec<_>> = BySide::default();
     for (name, record) in records {
         if record.write_fences.at_source.is_some() {

@@ -6,7 +6,7 @@
 //! producers. These take effect first, so the topic is never unprotected. Stopping the topic
 //! removes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use super::context::Context;
 use super::step_error::StepError;
 use crate::access::acl_error::AclError;
 use crate::access::denials::Denials;
+use crate::access::read_fence;
 use crate::jobs::polls::{PAUSES, Polls};
 
 /// How long other processes wait for the mirror's coordinator. After that, the step is retried.
@@ -224,6 +225,21 @@ pub(super) async fn wait_for_take_over(
         }
     }
     Ok(())
+}
+
+/// Removes the read fences of topics that are stopped or gone.
+pub(super) async fn lift_read_fences(
+    context: &Context,
+    topics: BTreeSet<&Arc<str>>,
+) -> Result<(), StepError> {
+    let Context {
+        states,
+        mirror,
+        read_only,
+        ..
+    } = context;
+    let is_meant = |topic: &Arc<str>| topics.contains(topic);
+    Ok(read_fence::lift(states, mirror, denials(context), read_only, &is_meant).await?)
 }
 
 /// Removes the ACLs that replaced the fence of a stopped topic, and then their record.

@@ -94,6 +94,9 @@ async fn give_back(
     let mut restored = BTreeSet::new();
     let outcome = restore_configs(context, &requests, &plans, &mut restored).await;
 
+    // The topics count as writable once their records have neither overrides nor a write fence.
+    hand_over::lift_read_fences(context, due.iter().map(|(topic, _)| topic).collect()).await?;
+
     let mut writes = Vec::new();
     for (topic, record) in &mut due {
         record.last_round_made = true;

@@ -94,6 +94,7 @@ wire_struct! {
     }
     tagged {
         0 => config_mismatches: MismatchesFields [0..],
+        1 => epochs_not_raised: Option<Arc<str>> [0..],
     }
 }
 

@@ -71,6 +71,7 @@ const fn work_in_words(when: When) -> &'static str {
             "[groups](groups-configs-acls.md#groups-that-move-between-two-active-clusters), with a `prefix`"
         }
         When::Pair => "a pair",
+        When::SharedAddress => "[`shared_address`](../guide/one-address.md)",
         When::Repair => "`\"recreate\"`, `\"truncate\"`, failback",
         When::Rescue => "[rescue topics](divergence.md#rescue-topic)",
         When::Recreation => "`\"recreate\"`",

@@ -60,6 +60,7 @@ pub(super) async fn served_with(
         status: Arc::new(move || status.clone()),
         peers: Arc::new(move || Box::pin(std::future::ready(peers.clone()))),
         state_error: None,
+        active: None,
         verdicts,
     };
     let mut server = JoinSet::new();

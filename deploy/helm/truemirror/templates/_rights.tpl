@@ -48,6 +48,7 @@ PREFIX* or *. Strimzi 0.49 has Kafka 4, so the rights for older versions never a
   "Quotas" ($mirror.quotas).sync
   "CarriedCommits" (and $copiesCommits $prefix)
   "Pair" (or $values.site $mirror.pair)
+  "SharedAddress" ($mirror.policy).shared_address
   "Repair" (ne $repair "fail")
   "Rescue" (and (ne $repair "fail") (ne (toString ($mirror.policy).rescue) "false"))
   "Recreation" (eq $repair "recreate")

@@ -167,6 +167,7 @@ impl Direction<'_> {
             When::Quotas => mirror.quotas.sync,
             When::CarriedCommits => mirror.groups.sync && !mirror.topics.filter.prefix.is_empty(),
             When::Pair => mirror.pair.is_some(),
+            When::SharedAddress => mirror.policy.shared_address,
             When::Repair => repairs,
             When::Rescue => repairs && mirror.policy.rescue,
             When::Recreation => self.on_divergence == OnDivergence::Recreate,

@@ -4,7 +4,7 @@
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, COPY, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS,
-    ORIGINAL, Operation, READ, WRITE,
+    IDEMPOTENT_WRITE, ORIGINAL, Operation, READ, WRITE,
 };
 
 /// The operations that a mirror needs on a resource, at each of its clusters.
@@ -51,6 +51,8 @@ pub enum When {
     /// The mirror has a prefix, and copies commits.
     CarriedCommits,
     Pair,
+    /// The clients of a pair have one bootstrap address.
+    SharedAddress,
     /// A truncation or a recreation. Each way back can need one.
     Repair,
     Rescue,
@@ -178,6 +180,14 @@ pub const RIGHTS: &[Right] = &[
         on: Resource::Groups,
         source: &[],
         destination: &[DELETE],
+    },
+    // Only InitProducerId shows the source's producer IDs. Alter is for the read fence and
+    // elections.
+    Right {
+        when: When::SharedAddress,
+        on: Resource::Cluster,
+        source: &[IDEMPOTENT_WRITE],
+        destination: &[ALTER],
     },
     // After a repair truemirror moves every group that would skip records.
     Right {

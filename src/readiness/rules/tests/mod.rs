@@ -7,4 +7,5 @@ mod logs;
 mod moved_topics;
 mod restrictions;
 mod scene;
+mod shared_address;
 mod unmirrored;

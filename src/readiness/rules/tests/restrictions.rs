@@ -1,10 +1,10 @@
 //! The rules about a destination that somebody else operates.
 #![cfg(test)]
 
-use truemirror_domain::access::authorizer::{Decision, Settings, example_rules};
+use truemirror_domain::access::authorizer::{Decision, Settings};
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
-use truemirror_domain::side::Side::{self, Destination, Source};
+use truemirror_domain::side::Side::{Destination, Source};
 use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::desired::Values;
@@ -12,13 +12,6 @@ use truemirror_domain::topics::desired::Values;
 use super::scene::{Case, Scene, assert_cases, status, timed_out};
 
 const SHOP_ACLS: &str = "shop Read orders, shop Read g:billing";
-
-fn set_acls(scene: &mut Scene, side: Side, rules: &str) {
-    let Seen::Is(access) = &mut scene.clusters[side].access else {
-        panic!("the ACLs of the {side} are unknown");
-    };
-    access.acls = Some(example_rules(rules).into_iter().collect());
-}
 
 fn fail_acl_sync(scene: &mut Scene) {
     scene.note_lasting(Kind::JobFailed, None, Some(JobName::Acls.name()));
@@ -35,8 +28,8 @@ fn before_the_acl_sync() -> Scene {
         })
     });
 
-    set_acls(&mut scene, Source, SHOP_ACLS);
-    set_acls(&mut scene, Destination, "");
+    scene.set_acls(Source, SHOP_ACLS);
+    scene.set_acls(Destination, "");
     scene
 }
 
@@ -64,7 +57,7 @@ fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() 
             "a failed sync, and manual grants",
             |scene| {
                 fail_acl_sync(scene);
-                set_acls(scene, Destination, SHOP_ACLS);
+                scene.set_acls(Destination, SHOP_ACLS);
             },
             &["task sync-failed"],
         ),

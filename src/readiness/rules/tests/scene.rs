@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use truemirror_config::Config;
 use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
+use truemirror_domain::access::authorizer::example_rules;
 use truemirror_domain::failback::history::History;
 use truemirror_domain::seen::{Readings, Seen, Unread};
 use truemirror_domain::side::{BySide, Side};
@@ -252,6 +253,14 @@ impl Scene {
             }
             Side::Destination => self.details.copies = reading(orders(), log),
         }
+    }
+
+    /// `rules` are in the format of [`example_rules`].
+    pub(super) fn set_acls(&mut self, side: Side, rules: &str) {
+        let Seen::Is(access) = &mut self.clusters[side].access else {
+            panic!("the ACLs of the {side} are unknown");
+        };
+        access.acls = Some(example_rules(rules).into_iter().collect());
     }
 
     pub(super) fn lose_source(&mut self) {

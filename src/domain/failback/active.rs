@@ -1,0 +1,160 @@
+//! One site's answer to the question of which cluster clients should use. Must not decide a
+//! direction: `planner` does. Nothing but the address of the clients may depend on an answer.
+//!
+//! A pair has no lock, so a site that is cut off cannot know that its answer is outdated. Each
+//! answer therefore has a generation, and a [follower](super::follower) keeps the highest.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::direction::Positions;
+use super::planner::{Act, Plan, TopicPlan, WaitCause};
+use super::snapshot::{Direction, Link, Snapshot, TopicFacts};
+use crate::side::{BySide, Side};
+use crate::state_topic::values::TopicValue;
+
+/// `C` identifies a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer<C> {
+    pub state: State<C>,
+    pub generation: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum State<C> {
+    /// The cluster is writable, and has no fence.
+    Active(C),
+    /// A switch or failover runs. Once it is decided, the generation is just below its own.
+    Moving,
+    Conflict,
+}
+
+/// Why a site has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unknown {
+    /// The process has neither read the other site, nor had a command since its start.
+    OtherSiteUnread,
+    /// The topic is not mirrored, or mirroring has not begun.
+    NoDirection,
+    /// Some topics are active on each cluster.
+    BothClusters,
+    /// The other site's last records show a switch. They may be outdated, so only that site tells.
+    SwitchAtOtherSite,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct SiteFacts<'f> {
+    pub snapshot: &'f Snapshot,
+    pub plan: &'f Plan,
+    /// When the process started, in milliseconds since 1970.
+    pub started_ms: i64,
+    /// The topics of a switch to this site that has passed its check, and has not stopped them yet.
+    pub switching: &'f BTreeSet<Arc<str>>,
+    /// The topics that may have a fence for which their topic record has no field.
+    pub fenced: BySide<&'f BTreeSet<Arc<str>>>,
+}
+
+impl SiteFacts<'_> {
+    /// The answer for one topic, or for all topics.
+    pub fn answer(&self, topic: Option<&str>) -> Result<Answer<Side>, Unknown> {
+        let is_meant = |name: &str| topic.is_none_or(|topic| topic == name);
+        let topics: Vec<_> = self
+            .plan
+            .topics
+            .iter()
+            .filter(|(name, _)| is_meant(name))
+            .filter_map(|(name, plan)| Some((name, self.snapshot.topics.get(name)?, plan)))
+            .collect();
+
+        let has_new_command = topics.iter().any(|(_, facts, _)| {
+            let command = facts.destination.commands.and_then(|commands| commands.own);
+            command.is_some_and(|command| command.time_ms >= self.started_ms)
+        });
+        if self.plan.link == Link::Unreadable && !has_new_command {
+            return Err(Unknown::OtherSiteUnread);
+        }
+
+        let answers = topics
+            .iter()
+            .filter(|(_, _, plan)| plan.direction != Direction::Open)
+            .map(|(name, facts, plan)| self.of_topic(name, facts, plan));
+        let answers = Vec::from_iter(answers);
+
+        // Both clusters have records, and no stored command says which is the original.
+        let needs_choice = |plan: &TopicPlan| plan.act == Act::Wait(WaitCause::NoActiveCluster);
+        if answers.is_empty() && topics.iter().any(|(_, _, plan)| needs_choice(plan)) {
+            return Ok(Answer {
+                state: State::Conflict,
+                generation: Positions::of_new_topics(self.snapshot).generation(),
+            });
+        }
+        combined(&answers)
+    }
+
+    fn of_topic(
+        &self,
+        name: &Arc<str>,
+        facts: &TopicFacts,
+        plan: &TopicPlan,
+    ) -> Result<Answer<Side>, Unknown> {
+        let generation = self.generation(facts, plan.direction);
+        let answer = |state, generation| Ok(Answer { state, generation });
+        let Some(side) = plan.direction.side() else {
+            return answer(State::Conflict, generation);
+        };
+
+        let records = BySide {
+            source: facts.source.record.as_ref(),
+            destination: facts.destination.record.as_ref(),
+        };
+        if records[side].is_some_and(TopicValue::is_unfinished) || self.fenced[side].contains(name)
+        {
+            return answer(State::Moving, generation.saturating_sub(1));
+        }
+
+        // A switch fences the active cluster, and an aborted one may not have removed its fence
+        // yet.
+        let has_switch_fence = records[side.other()].is_some_and(|record| {
+            record.is_unfinished() && record.write_fences.at_source.is_some()
+        });
+        match side {
+            Side::Source if has_switch_fence || self.switching.contains(name) => {
+                answer(State::Moving, generation)
+            }
+            Side::Destination if has_switch_fence => Err(Unknown::SwitchAtOtherSite),
+            Side::Source | Side::Destination => answer(State::Active(side), generation),
+        }
+    }
+
+    /// A topic that was created after a command for all topics has the generation of that command.
+    fn generation(&self, facts: &TopicFacts, direction: Direction) -> i64 {
+        let of_topic = Positions::of_topic(self.snapshot.link, facts).generation();
+        let new_topics = Positions::of_new_topics(self.snapshot);
+        if new_topics.direction() == direction {
+            of_topic.max(new_topics.generation())
+        } else {
+            of_topic
+        }
+    }
+}
+
+/// The answer for several topics: a cluster only if all of them are active there.
+fn combined(answers: &[Result<Answer<Side>, Unknown>]) -> Result<Answer<Side>, Unknown> {
+    let known = || answers.iter().flatten();
+    let highest_with = |state: State<Side>| {
+        let fitting = known().filter(|answer| answer.state == state);
+        fitting.max_by_key(|answer| answer.generation).cloned()
+    };
+
+    if let Some(answer) = highest_with(State::Conflict).or_else(|| highest_with(State::Moving)) {
+        return Ok(answer);
+    }
+    if let Some(unknown) = answers.iter().find_map(|answer| answer.as_ref().err()) {
+        return Err(*unknown);
+    }
+    match Side::BOTH.map(|side| highest_with(State::Active(side))) {
+        [Some(answer), None] | [None, Some(answer)] => Ok(answer),
+        [Some(_), Some(_)] => Err(Unknown::BothClusters),
+        [None, None] => Err(Unknown::NoDirection),
+    }
+}

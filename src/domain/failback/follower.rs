@@ -1,0 +1,136 @@
+//! Chooses the cluster for a shared address from the answers of both sites. Must not ask them.
+
+use std::collections::BTreeSet;
+
+use super::active::{Answer, State};
+
+/// An answer, and the cluster at the site that gave it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteAnswer<C> {
+    pub site: C,
+    pub answer: Answer<C>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Choice<C> {
+    pub cluster: C,
+    pub generation: i64,
+}
+
+/// The standing of the choice after one round of answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outlook {
+    /// Nothing speaks against it. This includes silence.
+    Settled,
+    Moving,
+    /// An operator must choose a cluster.
+    Conflict,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Follower<C> {
+    /// The answer with the highest generation so far. It must outlast the process.
+    pub choice: Option<Choice<C>>,
+}
+
+impl<C: Clone + Ord> Follower<C> {
+    /// Takes one round of answers, which leaves out the sites that are silent or do not know.
+    pub fn observe(&mut self, answers: &[SiteAnswer<C>]) -> Outlook {
+        let highest_with = |is_meant: fn(&State<C>) -> bool| {
+            let fitting = answers.iter().filter(|one| is_meant(&one.answer.state));
+            fitting.map(|one| one.answer.generation).max()
+        };
+        let named = highest_with(|state| matches!(state, State::Active(_)));
+        let conflict = highest_with(|state| *state == State::Conflict);
+        let moving = highest_with(|state| *state == State::Moving);
+
+        // A conflict is over once a site names a cluster with a higher generation.
+        if conflict.is_some() && conflict >= named {
+            return Outlook::Conflict;
+        }
+
+        let mut choices = Vec::from_iter(answers.iter().filter_map(named_choice));
+        choices.extend(self.choice.clone());
+        let highest = choices.iter().map(|choice| choice.generation).max();
+        choices.retain(|choice| Some(choice.generation) == highest);
+
+        let Some(best) = choices.pop() else {
+            return moving.map_or(Outlook::Settled, |_| Outlook::Moving);
+        };
+        if choices.iter().any(|other| other.cluster != best.cluster) {
+            return Outlook::Conflict;
+        }
+
+        // One site can be outdated. If both disagree with the choice, a generation was lost.
+        let dissenters: BTreeSet<&C> = answers
+            .iter()
+            .filter(|one| named_choice(one).is_some_and(|named| named.cluster != best.cluster))
+            .map(|one| &one.site)
+            .collect();
+        self.choice = Some(best);
+
+        if dissenters.len() > 1 {
+            Outlook::Conflict
+        } else if moving >= highest {
+            Outlook::Moving
+        } else {
+            Outlook::Settled
+        }
+    }
+}
+
+fn named_choice<C: Clone>(one: &SiteAnswer<C>) -> Option<Choice<C>> {
+    match &one.answer.state {
+        State::Active(cluster) => Some(Choice {
+            cluster: cluster.clone(),
+            generation: one.answer.generation,
+        }),
+        State::Moving | State::Conflict => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_higher_generation_changes_the_choice() {
+        use Outlook::{Conflict, Moving, Settled};
+        let (east, west) = (State::Active("east"), State::Active("west"));
+
+        let cases = [
+            (vec![], "east", Settled),
+            (vec![(&west, 4)], "east", Settled),
+            (vec![(&east, 5), (&west, 6)], "west", Settled),
+            (vec![(&east, 5), (&State::Moving, 5)], "east", Moving),
+            (vec![(&State::Moving, 5), (&west, 6)], "west", Settled),
+            (vec![(&west, 5)], "east", Conflict),
+            (vec![(&east, 6), (&west, 6)], "east", Conflict),
+            (vec![(&west, 4), (&west, 4)], "east", Conflict),
+            (vec![(&State::Conflict, 6), (&west, 6)], "east", Conflict),
+            (vec![(&State::Conflict, 6), (&west, 7)], "west", Settled),
+        ];
+        for (states, cluster, outlook) in cases {
+            let answers = states.iter().zip(["east", "west"]);
+            let answers = answers.map(|(&(state, generation), site)| SiteAnswer {
+                site,
+                answer: Answer {
+                    state: state.clone(),
+                    generation,
+                },
+            });
+            let choice = Some(Choice {
+                cluster: "east",
+                generation: 5,
+            });
+            let mut follower = Follower { choice };
+
+            assert_eq!(
+                follower.observe(&Vec::from_iter(answers)),
+                outlook,
+                "{states:?}"
+            );
+            assert_eq!(follower.choice.unwrap().cluster, cluster, "{states:?}");
+        }
+    }
+}

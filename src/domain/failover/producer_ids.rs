@@ -1,0 +1,65 @@
+//! The distance between the producer IDs of both clusters of a pair. Must not send requests.
+//!
+//! Each cluster counts producer IDs from 0. If a running producer follows a move and another
+//! producer has its ID there, the broker takes the batches of one for duplicates of the other's,
+//! and acknowledges records that it drops. Kafka cannot reserve IDs, so the standby uses them up
+//! until its next ID is above all of the active cluster. The clusters swap roles after each move,
+//! so the IDs of later producers are always higher than those of earlier ones.
+
+/// The IDs that the active cluster may hand out after the last comparison.
+pub const MARGIN: i64 = 10_000;
+
+/// The most IDs that truemirror uses up in a second.
+pub const IDS_PER_SECOND: i64 = 2_000;
+
+/// The standby advances this far beyond the margin, so that it need not advance in each round.
+const RESERVE: i64 = MARGIN;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IdLevels {
+    /// The highest ID that a broker of the active cluster has handed out.
+    pub active: i64,
+    /// The lowest among the last IDs of the standby's brokers. Each has a block of its own.
+    pub standby: i64,
+}
+
+impl IdLevels {
+    const fn distance(self) -> i64 {
+        self.standby.saturating_sub(self.active)
+    }
+
+    /// The IDs that the standby must use up before the margin holds; 0 if it does.
+    pub fn missing(self) -> i64 {
+        MARGIN.saturating_sub(self.distance()).max(0)
+    }
+
+    /// The ID that each standby broker should reach now. `None` while half of the reserve is left.
+    pub fn goal(self) -> Option<i64> {
+        let is_due = self.distance() < MARGIN + RESERVE / 2;
+        is_due.then(|| self.active.saturating_add(MARGIN + RESERVE))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_standby_advances_before_the_margin_is_used_up() {
+        for (active, standby, missing, goal) in [
+            (0, 0, 10_000, Some(20_000)),
+            (50_000, 1_000, 59_000, Some(70_000)),
+            (0, 20_000, 0, None),
+            (5_000, 20_000, 0, None),
+            (5_001, 20_000, 0, Some(25_001)),
+            (10_001, 20_000, 1, Some(30_001)),
+        ] {
+            let levels = IdLevels { active, standby };
+            assert_eq!(
+                (levels.missing(), levels.goal()),
+                (missing, goal),
+                "{levels:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Records the read fences of a standby. Must not create ACLs.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::failback::planner::Standby;
+use crate::state_topic::notes::{Note, NoteKind, notes_of};
+use crate::topics::read_fence::ReadFences;
+use crate::topics::write_fence::may_take_over;
+
+impl Draft<'_> {
+    /// The fences in the log.
+    #[doc(hidden)]
+    pub fn read_fences(&self, mirror: &Arc<str>) -> ReadFences {
+        notes_of(&self.shard.notes, NoteKind::ReadFence, mirror)
+            .filter_map(|(topic, note)| Some((Arc::clone(topic), note.read_fence()?.clone())))
+            .collect()
+    }
+
+    /// Records the denied principals before their ACLs are created. False if a stop came first: it
+    /// would miss these ACLs.
+    #[doc(hidden)]
+    pub fn set_read_fence(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        _proof: Standby,
+        principals: Vec<Arc<str>>,
+    ) -> bool {
+        let is_mirrored =
+            self.topic(mirror, topic).is_some_and(may_take_over) && !self.has_ended(mirror, topic);
+        if !is_mirrored {
+            return false;
+        }
+
+        if principals.is_empty() {
+            self.remove_note(NoteKind::ReadFence.of(mirror, topic));
+        } else {
+            self.set_note(mirror, topic, Note::ReadFence(principals));
+        }
+        true
+    }
+}

@@ -1,0 +1,128 @@
+//! The read fence of a standby: an ACL for each consumer's principal that denies Read on a mirrored
+//! topic. Without it, consumers behind a shared address would stay on the standby, where mirroring
+//! keeps feeding them. Must not send requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::write_fence::{ClusterAcls, allowed, denial, is_denial};
+use crate::access::acls::{AclRule, Operation};
+use crate::access::authorizer::EVERYBODY;
+use crate::access::own_principals::state_topic_users;
+
+/// These versions would sync the fence to the active cluster, and a failover would not remove it.
+const VERSIONS_WITHOUT_READ_FENCE: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+
+/// The denied principals of each topic.
+pub type ReadFences = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+
+pub fn knows_read_fence(version: &str) -> bool {
+    !VERSIONS_WITHOUT_READ_FENCE.contains(&version)
+}
+
+pub fn read_denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
+    AclRule {
+        operation: Operation::Read,
+        ..denial(topic, principal)
+    }
+}
+
+pub fn read_denials(fences: &ReadFences) -> Vec<AclRule> {
+    let rules = fences.iter().flat_map(|(topic, principals)| {
+        let principals = principals.iter();
+        principals.map(move |principal| read_denial(topic, principal))
+    });
+    rules.collect()
+}
+
+/// True for an ACL that looks like part of a write fence or a read fence. Only the state topics
+/// tell it from an administrator's ACL.
+pub fn may_be_fence(rule: &AclRule) -> bool {
+    is_denial(rule) || *rule == read_denial(&rule.resource_name, &rule.principal)
+}
+
+/// The principals that a read fence must leave alone.
+#[derive(Clone, Copy)]
+pub struct Exemptions<'e> {
+    pub state_topic: &'e str,
+    /// truemirror's principal on the standby, unless only the brokers know it.
+    pub own_principal: Option<&'e str>,
+    /// Its principal on the active cluster, which the other site is likely to have on the standby.
+    pub other_principal: Option<&'e str>,
+    pub is_standby_reader: &'e (dyn Fn(&str) -> bool + Sync),
+}
+
+/// The applications that a cluster's ACLs allow to read a topic.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Readers {
+    /// The principals to deny.
+    pub named: BTreeSet<Arc<str>>,
+    /// Further applications can read, and no deny ACL would tell them from truemirror.
+    pub has_unnamed: bool,
+}
+
+impl Readers {
+    pub fn of(acls: &ClusterAcls, topic: &Arc<str>, exemptions: Exemptions<'_>) -> Self {
+        let state_topic = exemptions.state_topic;
+        let Some(writers) = acls.writers(topic, state_topic, exemptions.own_principal) else {
+            return Self {
+                named: BTreeSet::new(),
+                has_unnamed: true,
+            };
+        };
+
+        // A truemirror that mirrors from this cluster needs only Read on its state topic.
+        let mirrors = state_topic_users(acls.on_topic(state_topic), state_topic, Operation::Read);
+        let is_truemirror = |principal: &Arc<str>| {
+            writers.own.contains(principal)
+                || mirrors.contains(&**principal)
+                || exemptions.other_principal == Some(principal)
+        };
+
+        let mut named = allowed(&acls.on_topic(topic), &[Operation::Read]);
+        let has_unnamed = named.remove(EVERYBODY);
+        named.retain(|principal| {
+            !is_truemirror(principal) && !(exemptions.is_standby_reader)(principal)
+        });
+        Self { named, has_unnamed }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::authorizer::example_rules;
+
+    fn readers(rules: &str, own_principal: Option<&str>) -> (Vec<String>, bool) {
+        let exemptions = Exemptions {
+            state_topic: "states",
+            own_principal,
+            other_principal: Some("User:remote"),
+            is_standby_reader: &|principal| principal == "User:backup",
+        };
+        let acls = ClusterAcls::new(example_rules(rules).into_iter().collect());
+
+        let readers = Readers::of(&acls, &"orders".into(), exemptions);
+        let names = readers.named.iter().map(ToString::to_string);
+        (names.collect(), readers.has_unnamed)
+    }
+
+    #[test]
+    fn only_applications_without_an_exemption_are_denied() {
+        let rules = "tm All orders, remote Read orders, chain Read orders, chain Read states, \
+                     backup Read orders, shop Read ord+, audit Read *, till Write orders";
+        let (named, has_unnamed) = readers(rules, Some("User:tm"));
+
+        assert_eq!(named, ["User:audit", "User:shop"]);
+        assert!(!has_unnamed);
+    }
+
+    #[test]
+    fn readers_that_cannot_be_told_from_truemirror_are_not_denied() {
+        let wildcard = readers("tm All orders, * Read orders", Some("User:tm"));
+        assert_eq!(wildcard, (vec![], true));
+
+        let mapped_principal = readers("a All orders, b All orders", None);
+        assert_eq!(mapped_principal, (vec![], true));
+    }
+}

@@ -1,0 +1,232 @@
+//! Keeps the standby's producer IDs above those of the active cluster, in the process that
+//! coordinates the mirror. It holds no lock, so it cannot delay a failover. Must not choose the
+//! distance: `domain::failover::producer_ids` does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::info;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::comparison::Difference;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failover::producer_ids::{IDS_PER_SECOND, IdLevels, MARGIN};
+use truemirror_domain::state_topic::differences::DifferenceKind;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
+use truemirror_wire::api::producers::InitProducerIdRequest;
+use truemirror_wire::error_code::ErrorCode;
+
+/// The pause between two looks at the roles of the clusters, and before a retry.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A round advances the standby for a second, in bursts of requests.
+const BURSTS_PER_ROUND: i64 = 20;
+const BURST_TIME: Duration = Duration::from_millis(50);
+const IDS_PER_BURST: i64 = IDS_PER_SECOND / BURSTS_PER_ROUND;
+
+/// A broker has no ID while it fetches its next block from the controller.
+const ATTEMPTS: usize = 20;
+
+/// The last ID of each broker.
+type LastIds = BTreeMap<BrokerId, i64>;
+
+/// Why the margin is not proved.
+enum Doubt {
+    Known(String),
+    /// A request has failed, which is reported only if it lasts.
+    Unanswered(String),
+}
+
+/// Runs until the mirror stops.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, pairing: Arc<Pairing>) {
+    let job = IdJob {
+        context: &context,
+        pairing: &pairing,
+        highest_active: 0,
+        goal: None,
+        next_comparison: None,
+    };
+    repeat(&context, job).await;
+}
+
+struct IdJob<'j> {
+    context: &'j MirrorContext,
+    pairing: &'j Pairing,
+    /// Includes the IDs of brokers that have since gone down.
+    highest_active: i64,
+    /// The ID that the standby's brokers are advancing to.
+    goal: Option<i64>,
+    /// `None` until the first comparison since the destination became the standby.
+    next_comparison: Option<Instant>,
+}
+
+impl Periodic for IdJob<'_> {
+    async fn round(&mut self) -> Pause {
+        let MirrorContext { states, mirror, .. } = self.context;
+        if !states.coordinates(mirror) {
+            return self.rest(None);
+        }
+
+        let plan = self.pairing.plan();
+        if plan.topics_at(Direction::Source).next().is_none() {
+            return self.rest(None);
+        }
+        // If both sites advanced their IDs, each would chase the other.
+        if plan.standby.is_none() {
+            let destination = self.context.destination.name();
+            let cause = format!("{destination} is not known to be the standby for all topics");
+            return self.rest(Some(Doubt::Known(cause)));
+        }
+
+        match self.next_comparison {
+            Some(time) if Instant::now() < time => return Pause::UntilChange(PAUSE, Some(time)),
+            Some(_) => {}
+            None => self.report(Some(Doubt::Known("they are being compared".to_owned()))),
+        }
+
+        let outcome = Box::pin(self.compare_and_advance()).await;
+        let pause = match &outcome {
+            Ok(()) if self.goal.is_some() => Duration::ZERO,
+            Err(Doubt::Unanswered(_)) => PAUSE,
+            Ok(()) | Err(Doubt::Known(_)) => self.context.refresh_interval,
+        };
+        if let Err(doubt) = outcome {
+            self.report(Some(doubt));
+        }
+
+        self.next_comparison = Some(Instant::now() + pause);
+        Pause::For(pause.min(PAUSE))
+    }
+}
+
+impl IdJob<'_> {
+    fn rest(&mut self, doubt: Option<Doubt>) -> Pause {
+        self.goal = None;
+        self.next_comparison = None;
+        self.report(doubt);
+        Pause::UntilChange(PAUSE, Some(Instant::now() + self.context.refresh_interval))
+    }
+
+    fn report(&self, doubt: Option<Doubt>) {
+        let difference = doubt.map(|doubt| {
+            let has_known_cause = matches!(doubt, Doubt::Known(_));
+            let (Doubt::Known(detail) | Doubt::Unanswered(detail)) = doubt;
+            let mirror = &self.context.mirror;
+            Difference {
+                has_known_cause,
+                ..Difference::named(DifferenceKind::ProducerIds, None, mirror, detail)
+            }
+        });
+        self.context.jobs.compared_producer_ids(difference);
+    }
+
+    async fn compare_and_advance(&mut self) -> Result<(), Doubt> {
+        let MirrorContext {
+            source,
+            destination,
+            mirror,
+            ..
+        } = self.context;
+        let (active, mut standby) = tokio::try_join!(last_ids(source), last_ids(destination))?;
+
+        self.highest_active = active.into_values().fold(self.highest_active, i64::max);
+        let levels = IdLevels {
+            active: self.highest_active,
+            standby: standby.values().copied().min().unwrap_or(0),
+        };
+        self.report(self.shortfall(levels));
+
+        self.goal = self.goal.or_else(|| levels.goal());
+        let Some(goal) = self.goal else {
+            return Ok(());
+        };
+        if levels.standby >= goal {
+            self.goal = None;
+            info!(
+                %mirror, active = levels.active, standby = levels.standby,
+                "the producer IDs of the standby are above those of the active cluster"
+            );
+            return Ok(());
+        }
+
+        for _ in 0..BURSTS_PER_ROUND {
+            let burst_end = Instant::now() + BURST_TIME;
+            let behind = standby.iter_mut().filter(|(_, id)| **id < goal);
+            let Some((broker, id)) = behind.min_by_key(|(_, id)| **id) else {
+                break;
+            };
+            *id = take_ids(destination, *broker, IDS_PER_BURST).await?;
+            sleep_until(burst_end).await;
+        }
+        Ok(())
+    }
+
+    fn shortfall(&self, levels: IdLevels) -> Option<Doubt> {
+        let seconds = (levels.missing() / IDS_PER_SECOND).max(1);
+        (levels.missing() > 0).then(|| {
+            Doubt::Known(format!(
+                "{} is at ID {}, and needs at least {seconds} s to get {MARGIN} ahead of {}, which is \
+                 at ID {}",
+                self.context.destination.name(),
+                levels.standby,
+                self.context.source.name(),
+                levels.active
+            ))
+        })
+    }
+}
+
+/// Takes one ID from each broker.
+async fn last_ids(cluster: &Cluster) -> Result<LastIds, Doubt> {
+    let brokers = Vec::from_iter(cluster.leaders().brokers.keys().copied());
+    if brokers.is_empty() {
+        let cause = format!("{} has not listed its brokers", cluster.name());
+        return Err(Doubt::Unanswered(cause));
+    }
+
+    let ids = try_join_all(brokers.iter().map(|broker| take_ids(cluster, *broker, 1))).await?;
+    Ok(brokers.into_iter().zip(ids).collect())
+}
+
+/// Takes up to `count` IDs, and returns the highest. An ID without a transactional ID or a record
+/// leaves no state on the broker.
+async fn take_ids(cluster: &Cluster, broker: BrokerId, count: i64) -> Result<i64, Doubt> {
+    let name = cluster.name();
+    let unanswered = |cause: String| {
+        Doubt::Unanswered(format!(
+            "broker {broker} of {name} gives no producer ID: {cause}"
+        ))
+    };
+    let connection = cluster.broker(broker, Lane::Compare).await;
+    let connection = connection.map_err(|error| unanswered(chain(&error).to_string()))?;
+
+    let request = InitProducerIdRequest::default();
+    let timeout = cluster.options().request_timeout;
+    let mut last_error = ErrorCode::NONE;
+    for _ in 0..ATTEMPTS {
+        let responses = try_join_all((0..count).map(|_| connection.call(&request, timeout))).await;
+        let responses = responses.map_err(|error| unanswered(chain(&error).to_string()))?;
+
+        let granted = responses.iter().filter(|one| one.error_code.is_none());
+        if let Some(highest) = granted.map(|one| one.producer_id.0).max() {
+            return Ok(highest);
+        }
+
+        last_error = responses.last().map_or(last_error, |one| one.error_code);
+        if last_error == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+            let remedy = cluster.tools().remedy(&["IdempotentWrite"], &["--cluster"]);
+            return Err(Doubt::Known(format!(
+                "truemirror is not authorized to get a producer ID on {name}; {remedy}"
+            )));
+        }
+        sleep(BURST_TIME).await;
+    }
+    Err(unanswered(last_error.to_string()))
+}

@@ -1,0 +1,155 @@
+//! Checks the requirements for clients that follow a move through one bootstrap address. Must not
+//! change a cluster.
+
+use std::sync::Arc;
+
+use truemirror_kafka::admin::replication::replication_factor_of;
+
+use super::grants::When;
+use super::missing_permissions::on_cluster;
+use super::report::{CheckReport, some};
+use crate::survey::topics::{MirrorTopics, TopicPlan};
+use crate::survey::{MirrorClusters, Remedy};
+
+const CHECK: &str = "shared address";
+
+/// A missing requirement, and what to do about it.
+struct Gap {
+    found: String,
+    remedy: Remedy,
+}
+
+impl Gap {
+    fn new(found: impl Into<String>, remedy: impl Into<Remedy>) -> Self {
+        Self {
+            found: found.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+pub(super) async fn check(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+    report: &mut CheckReport,
+) {
+    let mirror = clusters.mirror;
+    if !mirror.policy.shared_address {
+        return;
+    }
+
+    let mut gaps = configuration_gaps(clusters);
+    gaps.extend(fence_gap(clusters).await);
+    gaps.extend(permission_gaps(clusters).await);
+    gaps.extend(replica_gap(clusters, planned));
+
+    if gaps.is_empty() {
+        let destination = clusters.destination.name();
+        let found = format!("clients can follow a move to {destination}");
+        report.ok(CHECK, &mirror.name, found);
+    }
+    for gap in gaps {
+        report.warn(CHECK, &mirror.name, gap.found, gap.remedy);
+    }
+}
+
+fn configuration_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    if !clusters.config.names_both_clusters(clusters.mirror) {
+        gaps.push(Gap::new(
+            "a cluster has no name, so /api/v1/active cannot name the active cluster",
+            "set destination.name and mirror.source.name, with the same names at both sites",
+        ));
+    }
+    if !clusters.mirror.policy.fence_standby {
+        gaps.push(Gap::new(
+            "mirror.policy.fence_standby is false, so producers may stay on the standby",
+            "remove that key",
+        ));
+    }
+    gaps
+}
+
+async fn fence_gap(clusters: &MirrorClusters<'_>) -> Option<Gap> {
+    let destination = clusters.destination.name();
+    let effect = "so running clients stay there when it becomes the standby";
+    let restart = "restart all clients after each switch";
+
+    if clusters.destination.tools.has_iam() {
+        let found = format!("ACLs do not apply to the IAM clients of {destination}, {effect}");
+        return Some(Gap::new(found, restart));
+    }
+    match clusters.destination.acls().await {
+        Ok(Some(_)) => None,
+        Ok(None) => Some(Gap::new(
+            format!("{destination} has no authorizer, {effect}"),
+            format!("set authorizer.class.name on its brokers, or {restart}"),
+        )),
+        Err(error) => Some(Gap::new(
+            format!("truemirror cannot fence {destination}: {}", error.found),
+            error.remedy,
+        )),
+    }
+}
+
+async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    for (connected, work) in [
+        (clusters.source, "compare the producer IDs"),
+        (
+            clusters.destination,
+            "fence consumers or raise leader epochs",
+        ),
+    ] {
+        match on_cluster(connected, When::SharedAddress).await {
+            Ok(None) => {}
+            Ok(Some(missing)) => {
+                let found = format!(
+                    "{} on the cluster is missing on {}, so truemirror may be unable to {work}",
+                    missing.operations,
+                    connected.name()
+                );
+                gaps.push(Gap::new(found, missing.grant));
+            }
+            Err(error) => gaps.push(Gap::new(error.found, error.remedy)),
+        }
+    }
+    gaps
+}
+
+/// An election needs a second replica.
+fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<Gap> {
+    let destination = clusters.destination;
+    let factor_of = |name: &Arc<str>, plan: &TopicPlan| match plan {
+        TopicPlan::Create {
+            creation,
+            creatable,
+            ..
+        } => creatable
+            .replication_factor
+            .or(Some(creation.replication_factor)),
+        _ => destination
+            .listing
+            .topics
+            .get(name)
+            .map(replication_factor_of),
+    };
+
+    let unreplicated = planned
+        .iter()
+        .filter(|(name, topic)| factor_of(name, &topic.plan) == Some(1));
+    let names = Vec::from_iter(unreplicated.map(|(name, _)| name));
+
+    (!names.is_empty()).then(|| {
+        let found = format!(
+            "{} has one replica of {}, so a failover cannot raise the leader epochs, and running \
+             consumers may skip records",
+            destination.name(),
+            some(&names)
+        );
+        Gap::new(
+            found,
+            "add a replica, or restart the consumers after a failover",
+        )
+    })
+}

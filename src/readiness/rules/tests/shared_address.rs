@@ -1,0 +1,58 @@
+//! The rules about clients that follow a move.
+#![cfg(test)]
+
+use truemirror_domain::side::Side::Destination;
+use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
+
+use super::scene::{Case, Scene, assert_cases, status};
+use crate::rules::read_fence::read_fence_findings;
+
+const GRANTS: &str = "tm All __mirror_state, tm All orders, shop Read orders";
+
+fn with_shared_address() -> Scene {
+    let mut scene = Scene::healthy();
+    scene.setup.mirror.policy.shared_address = true;
+    scene.set_acls(Destination, GRANTS);
+    scene
+}
+
+#[test]
+fn a_standby_that_consumers_can_read_needs_action() {
+    let cases: &[Case] = &[
+        ("no deny ACL", |_| {}, &["task not-fenced"]),
+        (
+            "a deny ACL",
+            |scene| scene.set_acls(Destination, &format!("{GRANTS}, !shop Read orders")),
+            &[],
+        ),
+        (
+            "an exempt reader",
+            |scene| {
+                let readers = &mut scene.setup.mirror.policy.standby_readers;
+                readers.push("User:shop").unwrap();
+            },
+            &[],
+        ),
+        (
+            "a grant for all users",
+            |scene| scene.set_acls(Destination, "tm All __mirror_state, * Read orders"),
+            &["task not-fenced"],
+        ),
+        (
+            "no shared address",
+            |scene| scene.setup.mirror.policy.shared_address = false,
+            &[],
+        ),
+    ];
+    assert_cases(with_shared_address, read_fence_findings, cases);
+}
+
+#[test]
+fn producer_ids_that_may_overlap_need_action_but_block_nothing() {
+    let cases: &[Case] = &[(
+        "no proof of the margin",
+        |scene| scene.note_lasting(Kind::ProducerIds, None, Some("m")),
+        &["task producer-ids-unproved"],
+    )];
+    assert_cases(Scene::healthy, status, cases);
+}

@@ -1,0 +1,311 @@
+//! The same search with a follower, which asks either site at any moment. The answers and the
+//! follower are the real ones. The laws:
+//!
+//! 1. A site names its own cluster only while that is writable and has no recorded fence.
+//! 2. The follower never returns to an older choice.
+//! 3. Once the daemons have nothing left to do, it is at the cluster of the operator's last
+//!    command, or reports a conflict.
+//! 4. Once the operator has resolved all conflicts, it is at that cluster.
+
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use truemirror_domain::failback::active::{Answer, SiteFacts, State};
+use truemirror_domain::failback::follower::{Follower, Outlook, SiteAnswer};
+use truemirror_domain::failback::planner::plan;
+use truemirror_domain::side::{BySide, Side};
+
+use super::site::{Stored, TOPIC};
+use super::world::{Budget, Event, World};
+
+const NAMES_UNWRITABLE: &str = "a site names its cluster before it is writable";
+const GOES_BACK: &str = "the follower returns to an older choice";
+const ENDS_ELSEWHERE: &str = "the follower ends at the wrong cluster, and reports no conflict";
+const STAYS_IN_CONFLICT: &str = "the follower does not reach the cluster that ended a conflict";
+
+/// A skew that exceeds the time of all commands.
+const SKEW_MS: i64 = 1_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Pair(Event),
+    Poll,
+    BeginSwitch,
+    AbortSwitch,
+    LoseStateTopic,
+}
+
+type Way = Vec<(usize, Step)>;
+
+#[derive(Clone, Debug, Hash)]
+struct Followed {
+    world: World,
+    follower: Follower<usize>,
+    started_ms: [i64; 2],
+    /// The site whose switch has not stopped the topic yet.
+    switching_to: Option<usize>,
+    switches_to_abort: u8,
+    state_topics_to_lose: u8,
+    has_lost_state_topic: bool,
+    /// The cluster of each of the operator's choices, beginning with the follower's.
+    choices: Vec<usize>,
+    /// Only the clocks order two commands of which neither knew the other, and these differ.
+    has_misleading_clocks: bool,
+}
+
+impl Followed {
+    fn new(budget: Budget) -> Self {
+        Self {
+            world: World::new([false; 2], budget),
+            follower: Follower::default(),
+            started_ms: [0; 2],
+            switching_to: None,
+            switches_to_abort: 0,
+            state_topics_to_lose: 0,
+            has_lost_state_topic: false,
+            choices: vec![0],
+            has_misleading_clocks: false,
+        }
+    }
+
+    fn answer(&self, site: usize) -> Option<SiteAnswer<usize>> {
+        let snapshot = self.world.snapshot(site);
+        let none = BTreeSet::new();
+        let is_switching = self.switching_to == Some(site);
+        let facts = SiteFacts {
+            snapshot: &snapshot,
+            plan: &plan(&snapshot),
+            started_ms: self.started_ms[site],
+            switching: &BTreeSet::from_iter(is_switching.then(|| Arc::clone(&TOPIC))),
+            fenced: BySide::from_fn(|_| &none),
+        };
+
+        let Answer { state, generation } = facts.answer(None).ok()?;
+        let state = match state {
+            State::Active(Side::Destination) => State::Active(site),
+            State::Active(Side::Source) => State::Active(1 - site),
+            State::Moving => State::Moving,
+            State::Conflict => State::Conflict,
+        };
+        let answer = Answer { state, generation };
+        Some(SiteAnswer { site, answer })
+    }
+
+    fn cluster(&self) -> Option<usize> {
+        self.follower.choice.as_ref().map(|choice| choice.cluster)
+    }
+
+    fn poll(&mut self, sites: &[usize]) -> Result<Outlook, &'static str> {
+        let answers = Vec::from_iter(sites.iter().filter_map(|site| self.answer(*site)));
+        for SiteAnswer { site, answer } in &answers {
+            let own = &self.world.sites[*site];
+            // Without its record, nothing tells a fence from an administrator's ACL.
+            let has_fence = own.is_fenced && !self.has_lost_state_topic;
+            if answer.state == State::Active(*site) && (has_fence || own.stored.is_unfinished()) {
+                return Err(NAMES_UNWRITABLE);
+            }
+        }
+
+        let outlook = self.follower.observe(&answers);
+        let Some(cluster) = self.cluster() else {
+            return Ok(outlook);
+        };
+
+        match self.choices.iter().position(|choice| *choice == cluster) {
+            Some(passed) => drop(self.choices.drain(..passed)),
+            None if self.has_misleading_clocks => self.choices.insert(0, cluster),
+            None => return Err(GOES_BACK),
+        }
+        Ok(outlook)
+    }
+
+    fn restart(&mut self, site: usize) {
+        self.world.sites[site].restart();
+        self.started_ms[site] = self.world.clock_ms(site) + 1;
+    }
+
+    /// `None` if the step is not possible.
+    fn after(&self, site: usize, step: Step) -> Option<Result<Self, &'static str>> {
+        let mut next = self.clone();
+        match step {
+            Step::Poll => return Some(next.poll(&[site]).map(|_| next)),
+            Step::Pair(event) => next.apply(site, event)?,
+            Step::BeginSwitch => {
+                next.switches_to_abort = self.switches_to_abort.checked_sub(1)?;
+                let is_standby = self.world.sites[site].stored.is_copying();
+                next.switching_to = Some(is_standby.then_some(site)?);
+            }
+            Step::AbortSwitch => drop(next.switching_to.take_if(|to| *to == site)?),
+            Step::LoseStateTopic => {
+                next.state_topics_to_lose = self.state_topics_to_lose.checked_sub(1)?;
+                next.has_lost_state_topic = true;
+                next.world.sites[site].stored = Stored::default();
+                next.restart(site);
+            }
+        }
+        Some(Ok(next))
+    }
+
+    /// The other search judges the laws of the pair.
+    fn apply(&mut self, site: usize, event: Event) -> Option<()> {
+        let before = self.world.clone();
+        self.world = before.after(site, event)?.ok()?;
+
+        if matches!(event, Event::Restart | Event::ReleaseByHand) {
+            self.restart(site);
+        }
+        if !self.world.sites[site].stored.is_copying() {
+            self.switching_to.take_if(|to| *to == site);
+        }
+
+        let is_command = matches!(event, Event::Failover | Event::Switch);
+        if is_command && self.world.clock_offsets_ms != [0; 2] {
+            let theirs = before.sites[1 - site].stored.as_read_by_pair();
+            self.has_misleading_clocks |= self.world.sites[site].view != Some(theirs);
+        }
+        if self.choices.last() != Some(&self.world.clients) {
+            self.choices.push(self.world.clients);
+        }
+        Some(())
+    }
+
+    /// Takes the next step of a daemon, or with `has_operator` a remedy. False if there is none.
+    fn step_without_faults(&mut self, has_operator: bool) -> bool {
+        match self.world.next_without_faults() {
+            Some((site, event, Ok(_))) if has_operator || event != Event::Start => {
+                self.apply(site, event).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    /// Lets the faults end. `good` has the states that are known to end well.
+    fn check_end(mut self, good: &mut HashSet<u64>) -> Result<(), &'static str> {
+        const MOST_EVENTS: usize = 60;
+
+        self.world.budget = Budget::default();
+        self.switching_to = None;
+        for _ in 0..MOST_EVENTS {
+            // A broken law ends the search, so a state can count as good in advance.
+            if !good.insert(self.key()) {
+                return Ok(());
+            }
+            if !self.step_without_faults(false) {
+                break;
+            }
+        }
+
+        let outlook = self.poll(&[0, 1])?;
+        let is_at_clients = self.cluster() == Some(self.world.clients);
+
+        // A command that was lost before any process read it has left no trace, and the pair goes
+        // on in its earlier direction. The follower must agree with the pair then.
+        let is_source = |cluster: usize| self.world.sites[1 - cluster].stored.is_copying();
+        let is_with_pair = self.has_lost_state_topic && self.cluster().is_some_and(is_source);
+        if outlook != Outlook::Conflict && !is_at_clients && !is_with_pair {
+            return Err(ENDS_ELSEWHERE);
+        }
+
+        for _ in 0..MOST_EVENTS {
+            if !self.step_without_faults(true) {
+                break;
+            }
+        }
+        let outlook = self.poll(&[0, 1])?;
+        let is_settled = outlook == Outlook::Settled && self.cluster() == Some(self.world.clients);
+        if !is_settled && !self.has_lost_state_topic {
+            return Err(STAYS_IN_CONFLICT);
+        }
+        Ok(())
+    }
+
+    fn key(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// Returns the number of states, or a broken law with the shortest way to it.
+fn search(first: Followed) -> Result<usize, (&'static str, Way)> {
+    let own_steps = [
+        Step::Poll,
+        Step::BeginSwitch,
+        Step::AbortSwitch,
+        Step::LoseStateTopic,
+    ];
+    let steps = Vec::from_iter(Event::ALL.map(Step::Pair).into_iter().chain(own_steps));
+
+    let mut seen = HashSet::from([first.key()]);
+    let mut good = HashSet::new();
+    let mut due = VecDeque::from([(first, Way::new())]);
+    while let Some((state, way)) = due.pop_front() {
+        state
+            .clone()
+            .check_end(&mut good)
+            .map_err(|law| (law, way.clone()))?;
+
+        for (site, step) in steps.iter().flat_map(|step| [(0, *step), (1, *step)]) {
+            let longer = || [&way[..], &[(site, step)]].concat();
+            match state.after(site, step) {
+                Some(Ok(next)) if seen.insert(next.key()) => due.push_back((next, longer())),
+                Some(Ok(_)) | None => {}
+                Some(Err(law)) => return Err((law, longer())),
+            }
+        }
+    }
+    Ok(seen.len())
+}
+
+fn assert_laws_hold(first: Followed) {
+    match search(first) {
+        Ok(states) => println!("{states} states"),
+        Err((law, way)) => panic!("{law}: {way:?}"),
+    }
+}
+
+fn commands(commands: u8) -> Budget {
+    Budget {
+        commands,
+        ..Budget::default()
+    }
+}
+
+#[test]
+fn all_orders_of_commands_lead_the_follower_to_the_last_one() {
+    // The third command takes minutes.
+    let is_full = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
+    assert_laws_hold(Followed::new(commands(if is_full { 3 } else { 2 })));
+}
+
+#[test]
+fn all_orders_with_a_wrong_clock_lead_the_follower_to_the_last_command() {
+    for offsets in [[SKEW_MS, 0], [0, SKEW_MS]] {
+        let mut first = Followed::new(commands(2));
+        first.world.clock_offsets_ms = offsets;
+        assert_laws_hold(first);
+    }
+}
+
+#[test]
+fn all_orders_with_a_restart_and_an_aborted_switch_lead_the_follower_to_the_last_command() {
+    assert_laws_hold(Followed {
+        switches_to_abort: 1,
+        ..Followed::new(Budget {
+            restarts: 1,
+            ..commands(1)
+        })
+    });
+}
+
+#[test]
+fn all_orders_with_a_lost_state_topic_never_mislead_the_follower() {
+    assert_laws_hold(Followed {
+        state_topics_to_lose: 1,
+        ..Followed::new(Budget {
+            writes: 1,
+            ..commands(1)
+        })
+    });
+}

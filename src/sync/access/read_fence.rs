@@ -1,0 +1,246 @@
+//! Keeps consumers off the standby if clients share an address. Must not decide whom to deny:
+//! `domain::topics::read_fence` does.
+//!
+//! A note names each ACL from before its creation until after its removal. The stop of a topic
+//! removes its fence, which needs only this cluster. The job removes every other fence that is no
+//! longer wanted, so it also runs without the setting.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+use truemirror_config::NamePatterns;
+use truemirror_coordinator::Handle;
+use truemirror_domain::access::acls::{AclRule, Permission};
+use truemirror_domain::topics::read_fence::{
+    Exemptions, ReadFences, Readers, knows_read_fence, read_denial, read_denials,
+};
+use truemirror_domain::topics::write_fence::may_take_over;
+use truemirror_kafka::membership::described::describe_members;
+
+use super::acl_error::AclError;
+use super::denials::Denials;
+use super::read_only::ReadOnly;
+use super::standbys::standbys;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::periodic::{Pause, Periodic, repeat};
+
+const SPACING: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub struct Settings {
+    pub standby_readers: NamePatterns,
+    /// The Kafka group of truemirror's processes.
+    pub group: Arc<str>,
+}
+
+/// Runs until the mirror stops. Without `settings`, only removes fences.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, read_only: Arc<ReadOnly>, settings: Option<Settings>) {
+    let job = FenceJob {
+        context: &context,
+        read_only: &read_only,
+        settings: settings.as_ref(),
+        checked: Inputs::default(),
+        next_check: Instant::now(),
+        warned: None,
+    };
+    repeat(&context, job).await;
+}
+
+/// Removes the fences of the topics that are `meant`, and then their notes.
+pub(crate) async fn lift(
+    states: &Handle,
+    mirror: &Arc<str>,
+    denials: Denials<'_>,
+    read_only: &ReadOnly,
+    meant: &(dyn Fn(&Arc<str>) -> bool + Sync),
+) -> Result<(), AclError> {
+    let mut fences = states.read_fences_here(mirror).await?;
+    fences.retain(|topic, _| meant(topic));
+    if fences.is_empty() {
+        return Ok(());
+    }
+
+    // The job holds the lock from its note to its last ACL, so none appears after this removal.
+    let _lock = read_only.shared_lock().await;
+    denials.remove(&read_denials(&fences)).await?;
+
+    let topics = Vec::from_iter(fences.into_keys());
+    let count = topics.len();
+    states.forget_read_fences(mirror, topics).await?;
+    info!(%mirror, topics = count, "read fence removed: consumers can read again");
+    Ok(())
+}
+
+/// If these change, the next check comes at once.
+#[derive(Default, PartialEq, Eq)]
+struct Inputs {
+    /// The topics that should have a fence.
+    topics: BTreeSet<Arc<str>>,
+    /// The mirror records an ACL before it creates it, so a new consumer is fenced in time.
+    copied_grants: BTreeSet<AclRule>,
+}
+
+struct FenceJob<'j> {
+    context: &'j MirrorContext,
+    read_only: &'j ReadOnly,
+    settings: Option<&'j Settings>,
+    checked: Inputs,
+    next_check: Instant,
+    warned: Option<String>,
+}
+
+impl Periodic for FenceJob<'_> {
+    async fn round(&mut self) -> Pause {
+        let MirrorContext { mirror, states, .. } = self.context;
+        let inputs = self.inputs();
+        let has_work = !inputs.topics.is_empty() || !states.model().read_fences(mirror).is_empty();
+        if !has_work || !states.coordinates(mirror) || !states.model().is_loaded() {
+            self.next_check = Instant::now();
+            return Pause::UntilChange(SPACING, None);
+        }
+        if inputs == self.checked && Instant::now() < self.next_check {
+            return Pause::UntilChange(SPACING, Some(self.next_check));
+        }
+
+        match Box::pin(self.check(&inputs)).await {
+            Ok(()) | Err(AclError::NoAuthorizer(_)) => self.warned = None,
+            Err(AclError::Round(RoundError::Failed(error))) => {
+                if self.warned.replace(error.clone()).as_ref() != Some(&error) {
+                    warn!(%mirror, error, "cannot update the read fence of the standby, retrying");
+                }
+            }
+            Err(error) => {
+                debug!(%mirror, ?error, "the read fence is checked again");
+                return Pause::For(RETRY_PAUSE);
+            }
+        }
+
+        self.checked = inputs;
+        self.next_check = Instant::now() + self.context.refresh_interval;
+        Pause::UntilChange(SPACING, Some(self.next_check))
+    }
+}
+
+impl FenceJob<'_> {
+    fn inputs(&self) -> Inputs {
+        if self.settings.is_none() {
+            return Inputs::default();
+        }
+
+        let MirrorContext { mirror, states, .. } = self.context;
+        let model = states.model();
+        let mirrored = model.pick_topics(mirror, |record| may_take_over(record).then_some(()));
+
+        let mut copied_grants = model.copied_acls(mirror);
+        copied_grants.retain(|rule| rule.permission == Permission::Allow);
+        Inputs {
+            topics: mirrored.into_keys().collect(),
+            copied_grants,
+        }
+    }
+
+    const fn denials(&self) -> Denials<'_> {
+        Denials {
+            cluster: &self.context.destination,
+            timeout: self.context.request_timeout,
+        }
+    }
+
+    async fn check(&self, inputs: &Inputs) -> Result<(), AclError> {
+        let MirrorContext { mirror, states, .. } = self.context;
+        let is_unwanted = |topic: &Arc<str>| !inputs.topics.contains(topic);
+        lift(states, mirror, self.denials(), self.read_only, &is_unwanted).await?;
+
+        match self.settings {
+            Some(settings) if !inputs.topics.is_empty() => self.update(inputs, settings).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Denies the new readers, and lets in those that are exempt by now.
+    async fn update(&self, inputs: &Inputs, settings: &Settings) -> Result<(), AclError> {
+        let MirrorContext { mirror, states, .. } = self.context;
+        let denials = self.denials();
+
+        // The planner gives no proof before the point of no return of a switch away from this
+        // cluster. This can wait for the source, and a failover needs the lock, so that comes last.
+        let standbys = standbys(self.context, inputs.topics.iter().cloned().collect()).await?;
+        let recorded = states.read_fences_here(mirror).await?;
+        let acls = denials.all_acls().await?.with(inputs.copied_grants.clone());
+        let exists = |rule: &AclRule| acls.on_topic(&rule.resource_name).contains(&rule);
+
+        let own_principal = self.context.destination.tools().own_principal();
+        let other_principal = self.context.source.tools().own_principal();
+        let exemptions = Exemptions {
+            state_topic: states.topic_name().map_or("", |name| name),
+            own_principal: own_principal.as_deref(),
+            other_principal: other_principal.as_deref(),
+            is_standby_reader: &|principal| settings.standby_readers.matches(principal),
+        };
+
+        let mut fences = Vec::new();
+        let mut surplus = ReadFences::new();
+        let mut lacks_denials = false;
+        for (topic, standby) in standbys {
+            let denied = recorded.get(&topic).map_or(&[][..], Vec::as_slice);
+            let has_acl = |principal: &Arc<str>| exists(&read_denial(&topic, principal));
+
+            // An administrator's ACL is not recorded, so a stop does not remove it.
+            let mut readers = Readers::of(&acls, &topic, exemptions).named;
+            readers.retain(|principal| denied.contains(principal) || !has_acl(principal));
+            lacks_denials |= !readers.iter().all(has_acl);
+
+            let exempt = denied.iter().filter(|one| !readers.contains(*one));
+            surplus.insert(Arc::clone(&topic), exempt.cloned().collect());
+            fences.push((topic, standby, Vec::from_iter(readers)));
+        }
+
+        let surplus = read_denials(&surplus);
+        if lacks_denials {
+            self.require_current_versions(&settings.group).await?;
+            denials.require_alter().await?;
+        } else if surplus.is_empty() {
+            return Ok(());
+        }
+
+        let _lock = self.read_only.exclusive_lock().await;
+        denials.remove(&surplus).await?;
+        let mut missing = read_denials(&states.set_read_fences(mirror, fences).await?);
+        missing.retain(|rule| !exists(rule));
+
+        if !missing.is_empty() {
+            denials.create(&missing).await?;
+            info!(
+                %mirror, acls = missing.len(),
+                "read fence set: ACLs deny Read to the consumers until the topics are stopped"
+            );
+        }
+        Ok(())
+    }
+
+    async fn require_current_versions(&self, group: &Arc<str>) -> Result<(), AclError> {
+        for cluster in [&self.context.source, &self.context.destination] {
+            let site = cluster.name();
+            let members = describe_members(cluster, group).await.unwrap_or_default();
+            if members.is_empty() {
+                return Err(AclError::unreached(format!(
+                    "the truemirror version at {site} is unknown"
+                )));
+            }
+
+            let mut versions = members.iter().map(|member| &member.identity.version);
+            if let Some(older) = versions.find(|version| !knows_read_fence(version)) {
+                return Err(AclError::failed(format!(
+                    "a process at {site} runs the older version {older}; upgrade it"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
