@@ -12,6 +12,7 @@ use truemirror_setup::strimzi::StrimziArgs;
 use truemirror_terminal::arguments::ConfigArgs;
 
 use crate::drill::DrillArgs;
+use crate::follow::FollowArgs;
 use crate::help;
 use crate::operate::FinishArgs;
 use crate::operate::{
@@ -223,6 +224,17 @@ pub enum Command {
     /// confirmation in a terminal.
     #[command(after_help = help::RECOVER_HELP)]
     Recover(ResumeArgs),
+    /// Run a command whenever the active cluster of a pair changes
+    ///
+    /// Asks both sites for the active cluster every second, and runs COMMAND at the start and after
+    /// each change. Use it to point one bootstrap address to the active cluster. COMMAND gets
+    /// TRUEMIRROR_STATE (active or moving), TRUEMIRROR_CLUSTER (the last active cluster) and
+    /// TRUEMIRROR_GENERATION. If it fails or takes over a minute, it runs again.
+    ///
+    /// If the sites are silent, do not know, or report a conflict, the last choice stays. The
+    /// command needs no Kafka credentials, and never starts a failover.
+    #[command(after_help = help::FOLLOW_HELP)]
+    Follow(FollowArgs),
     /// Send rescued records to their topic on the active cluster
     ///
     /// The records keep their partition, order, key, value, headers and timestamp, but get new
@@ -315,7 +327,10 @@ const GROUPS: [(&str, &str); 4] = [
         "Everyday commands",
         "status describe switch failover verify",
     ),
-    ("Set up and remove", "init check plan run drill finish"),
+    (
+        "Set up and remove",
+        "init check plan run drill follow finish",
+    ),
     ("Repair", "recover replay start pause resume"),
     (
         "Rarely needed",

@@ -149,3 +149,10 @@ Exit codes: 0 ready to switch, 4 ready but action is needed, 1 not ready";
 pub const MOVE_STATES_HELP: &str = "\
 Examples:
   truemirror move-states --config truemirror.toml --to __truemirror_state";
+
+pub const FOLLOW_HELP: &str = "\
+Examples:
+  truemirror follow --url http://east:9495 --url http://west:9495 \\
+    --state-file active.json -- ./point-dns
+  truemirror follow --url https://east:9495 --url https://west:9495 --token-file token \\
+    --topic orders --state-file orders.json -- ./point-dns orders.kafka.example.org";

@@ -5,6 +5,7 @@ pub mod call;
 mod command_line;
 pub mod drill;
 pub mod exit;
+pub mod follow;
 pub mod help;
 mod logging;
 mod move_states;

@@ -26,6 +26,7 @@ use truemirror_wire::mirror_rpc::CommandResult;
 
 use crate::call::{call, exit_code_of};
 use crate::drill::{DrillArgs, DrillError};
+use crate::follow::FollowArgs;
 use crate::logging::journal::write_error;
 use crate::logging::start_logging;
 use crate::operate::command_report::{CommandReport, ERRORS_AND_REPORT};
@@ -67,6 +68,7 @@ pub fn main(daemon: Daemon) -> ExitCode {
         Command::Reverse(args) => reverse(&args, site),
         Command::Strimzi(args) => strimzi(&args, site),
         Command::User(args) => user(&args),
+        Command::Follow(args) => follow(&args),
         Command::MoveStates(args) => move_states(&args, site),
         command => operate(command),
     };
@@ -338,6 +340,19 @@ fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<u8, Reported> {
 /// `user` needs neither a configuration nor logs.
 fn user(args: &UserArgs) -> Result<u8, Reported> {
     crate::user::user(args).map_err(failed)?;
+    Ok(exit::DONE)
+}
+
+/// `follow` needs no configuration.
+fn follow(args: &FollowArgs) -> Result<u8, Reported> {
+    let log = Log {
+        level: "info".to_owned(),
+        ..errors_only()
+    };
+    start_logging(&log).map_err(failed)?;
+
+    let following = runtime()?.block_on(crate::follow::follow(args));
+    following.map_err(|error| bad_config(chain(&error)))?;
     Ok(exit::DONE)
 }
 

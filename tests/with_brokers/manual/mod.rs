@@ -3,6 +3,7 @@
 
 mod daily_operations;
 mod migration;
+mod one_address;
 mod one_way;
 mod output;
 pub(crate) mod page;

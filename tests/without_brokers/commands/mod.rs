@@ -2,6 +2,7 @@
 
 mod config_file;
 mod distance;
+mod follow;
 mod from_mirrormaker;
 mod grants;
 mod init;
