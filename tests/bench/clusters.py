@@ -181,11 +181,12 @@ def clients(class_path, directory):
     return Resident(["java", "-Xmx1g", *KAFKA_JVM, "-cp", class_path, HERE / "Clients.java"], directory / "clients.log")
 
 
-def make_certificate(directory):
-    """A certificate for 127.0.0.1 that vouches for itself, and the same with its key as Kafka wants it."""
+def make_certificate(directory, name=None):
+    """A certificate for 127.0.0.1, and for a host name, that vouches for itself, and the same with its key as Kafka wants it."""
     key, certificate, store = (directory / name for name in ("tls.key", "tls.crt", "tls.pem"))
     checked(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2",
-             "-subj", "/CN=bench", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE",
+             "-subj", "/CN=bench", "-addext", "subjectAltName=IP:127.0.0.1" + (f",DNS:{name}" if name else ""),
+             "-addext", "basicConstraints=critical,CA:FALSE",
              "-keyout", key, "-out", certificate])
     store.write_text(key.read_text() + certificate.read_text())
     return store

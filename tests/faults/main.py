@@ -12,7 +12,7 @@ from pathlib import Path
 import processes
 import report
 from programs import Programs
-from scenarios import SCENARIOS
+from scenarios import SCENARIOS, OwnSetup
 from stage import Stage
 from truemirror import Truemirror
 
@@ -65,8 +65,12 @@ def run(options: argparse.Namespace, directory: Path) -> None:
 def play(name: str, programs: Programs, seed: int, directory: Path) -> report.Chapter:
     """Each scenario has new clusters and its own random numbers, so --only repeats it as it ran among the others."""
     scenario = SCENARIOS[name]
-    chapter = report.Chapter(name, scenario.description)
+    chapter = report.Chapter(name, " ".join(str(scenario.play.__doc__).split()))
     directory.mkdir()
+
+    if isinstance(scenario, OwnSetup):
+        scenario.play(programs, chapter, directory)
+        return chapter
 
     stage = Stage(programs, scenario.brokers, f"{seed} {name}", chapter, directory)
     stage.set_up()

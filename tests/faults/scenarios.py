@@ -3,11 +3,14 @@
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
+from one_address import one_address, one_address_without_setting
 from pager import Pager
 from processes import wait_until
-from report import progress
+from programs import Programs
+from report import Chapter, progress
 from stage import Stage
 from verdicts import SourceData
 from week import Team
@@ -283,12 +286,14 @@ class Scenario(NamedTuple):
     play: Callable[[Stage], None]
     brokers: int = 1
 
-    @property
-    def description(self) -> str:
-        return " ".join(str(self.play.__doc__).split())
+
+class OwnSetup(NamedTuple):
+    """A scenario that starts its own sites and applications."""
+
+    play: Callable[[Programs, Chapter, Path], None]
 
 
-SCENARIOS = {
+SCENARIOS: dict[str, Scenario | OwnSetup] = {
     "kills-and-freezes": Scenario(kills_and_freezes),
     "leader-death": Scenario(leader_death, brokers=3),
     "cut-link": Scenario(cut_link),
@@ -299,4 +304,6 @@ SCENARIOS = {
     "planned-switch": Scenario(planned_switch),
     "disaster": Scenario(disaster),
     "two-disasters": Scenario(two_disasters),
+    "one-address": OwnSetup(one_address),
+    "one-address-without-setting": OwnSetup(one_address_without_setting),
 }

@@ -34,12 +34,13 @@ auto.create.topics.enable=true
 
 
 class Site:
-    def __init__(self, name: str, brokers: int, kafka: Path, clients: Resident, directory: Path) -> None:
+    def __init__(self, name: str, brokers: int, kafka: Path, clients: Resident, directory: Path, keystore: Path | None = None) -> None:
+        """With a keystore, the brokers also have a listener with TLS and authentication."""
         self.name = name
         self.clients = clients
         self.brokers = range(1, brokers + 1)
         self.links = [Link(ROUND_TRIP_SECONDS) for _ in self.brokers]
-        self.cluster = Cluster(name, brokers, kafka, directory, broker_settings(brokers) + TOPIC_DEFAULTS[name], links=self.links,
+        self.cluster = Cluster(name, brokers, kafka, directory, broker_settings(brokers) + TOPIC_DEFAULTS[name], keystore, self.links,
                                heap="384m", sasl=True, jvm=[*jvm.OPTIONS, f"-XX:SharedArchiveFile={kafka}/broker.jsa"])
 
         self.local_servers = addresses(self.cluster.sasl_ports)
@@ -98,6 +99,8 @@ def broker_settings(brokers: int) -> str:
 sasl.enabled.mechanisms=PLAIN
 listener.name.sasl.plain.sasl.jaas.config={LOGIN_MODULE} {users};
 listener.name.link.plain.sasl.jaas.config={LOGIN_MODULE} {users};
+listener.name.tls.plain.sasl.jaas.config={LOGIN_MODULE} {users};
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,LINK:SASL_PLAINTEXT,SASL:SASL_PLAINTEXT,TLS:SASL_SSL
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 # The brokers and the judge use the listener without authentication.
 super.users=User:ANONYMOUS;User:admin;User:mirrormaker

@@ -35,8 +35,10 @@ class Status:
 class Truemirror(Copier):
     name = "truemirror"
 
-    def __init__(self, program: Path, workload: Workload, east: Site, west: Site, directory: Path) -> None:
+    def __init__(self, program: Path, workload: Workload, east: Site, west: Site, directory: Path, settings: str = "") -> None:
+        """`settings` are further lines of the mirror's section."""
         super().__init__(workload)
+        self.settings = settings
         self.program = program
         self.east, self.west = east, west
         self.directory = directory
@@ -71,7 +73,7 @@ source.security.properties_file = "{self.directory}/truemirror.properties"
 topics.include = "{self.workload.topic_pattern}"
 groups.include = "{self.workload.group_pattern}"
 policy.keep_deleted = "7d"
-
+{self.settings}
 [site.{site.name}]
 group.member_id = "host-{number}"
 listener.bind = "127.0.0.1:{listener_port}"
