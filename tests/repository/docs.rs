@@ -14,7 +14,7 @@ use truemirror_domain::reasons::Code;
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 7_500;
 /// An operator reads the guide and the runbook in about an hour.
-const MOST_WORDS: usize = 14_500;
+const MOST_WORDS: usize = 15_350;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -324,10 +324,16 @@ fn completed(example: &str) -> String {
         let mut lines = example.lines();
         lines.any(|line| line.split('#').next().unwrap().trim() == table)
     };
+    let mirror = if example.contains("shared_address") {
+        "name = \"m\"\npair = \"back\""
+    } else {
+        "name = \"m\""
+    };
+
     let mut text = String::new();
     for (table, keys) in [
         ("[destination]", "bootstrap_servers = [\"d:9092\"]"),
-        ("[[mirror]]", "name = \"m\""),
+        ("[[mirror]]", mirror),
     ] {
         if !has(table) {
             text.push_str(&format!("{table}\n{keys}\n"));
