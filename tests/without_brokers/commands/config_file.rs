@@ -162,7 +162,7 @@ fn every_default_in_the_example_is_the_codes() {
         uncommented.push_str(key.unwrap_or(line));
         uncommented.push('\n');
     }
-    assert_eq!(shown, 52, "the example shows every key that has a default");
+    assert_eq!(shown, 54, "the example shows every key that has a default");
     let (minimal, _) = shipped("truemirror.minimal.toml");
     let defaults = Config::load(&minimal, None).unwrap();
     assert_eq!(
