@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_wrong_url_is_quoted_without_its_query() {
-        let error = parse_url("ftp://idp/token?secret=1").unwrap_err();
+        let error = TokenError::from(parse_url("ftp://idp/token?secret=1").unwrap_err());
         let wanted = "\"ftp://idp/token\" is not a token endpoint URL";
         assert_eq!(error.to_string(), wanted);
     }

@@ -51,7 +51,7 @@ fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() 
         (
             "a failed sync",
             fail_acl_sync,
-            &["obstacle sync-failed", "task sync-failed"],
+            &["task sync-failed", "obstacle sync-failed"],
         ),
         (
             "a failed sync, and manual grants",

@@ -164,6 +164,7 @@ impl Scene {
             },
         };
 
+        scene.details.broker_configs = BySide::from_fn(|_| Seen::Is(Default::default()));
         scene.details.groups = BySide::from_fn(|_| Groups::unlisted(Ok(())));
         for side in Side::BOTH {
             scene.add_topic(side, "orders", 1).topic_id = IDS[side];
