@@ -1,5 +1,5 @@
-//! Searches the records that are still to be copied for those that a restricted destination cannot
-//! take. Must not read for longer than its time limit, however large the topics are.
+//! Searches the source partitions for control records and large batches that the destination would
+//! reject. Must not read for longer than its time limit, however large the topics are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -163,7 +163,8 @@ impl FenceJob<'_> {
         }
     }
 
-    /// Denies the new readers, and lets in those that are exempt by now.
+    /// Adds a deny ACL for each new reader on the standby, and deletes the deny ACLs of principals
+    /// that are exempt by now.
     async fn update(&self, inputs: &Inputs, settings: &Settings) -> Result<(), AclError> {
         let MirrorContext { mirror, states, .. } = self.context;
         let denials = self.denials();

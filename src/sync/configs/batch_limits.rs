@@ -1,4 +1,4 @@
-//! Tells the copies whose `max.message.bytes` can be raised from those that the destination caps.
+//! Finds out for each destination topic whether the brokers let its `max.message.bytes` be raised.
 //! Must not raise a limit: a hold does.
 
 use std::collections::BTreeSet;
