@@ -348,12 +348,14 @@ impl Request {
                 return Ok(equal_logs);
             }
             InitialCheck::Stop(failure) => return Err(AlignError::Differs(failure)),
-            InitialCheck::Below => {
-                equal_logs.has_no_visible_record = start >= end || self.is_prefix(start).await?;
-                end
-            }
+            InitialCheck::Below => end,
             InitialCheck::Compare { from } => self.common.compared_from(from, end),
         };
+
+        // A prefix that is complete but not removed yet ends exactly where the source's log starts.
+        if start < end && end <= ends.source_log_start_offset {
+            equal_logs.has_no_visible_record = self.is_prefix(start).await?;
+        }
 
         let mut is_proved = false;
         if from < end {

@@ -97,6 +97,36 @@ fn a_standby_without_its_first_records_can_be_copied_again_after_a_lost_state_to
     });
 }
 
+#[test]
+fn a_complete_prefix_is_removed_after_a_restart_although_the_source_was_a_standby() {
+    const DELETE_RECORDS: i16 = 21;
+
+    play(async |stage| {
+        start_pair(stage).await;
+        expire(&stage.east, "orders", 30);
+        stage.operate(WEST, "switch --to west --yes").await;
+
+        stage.east.change(|state| {
+            state.faults.failing_api = Some(DELETE_RECORDS);
+            state.delete_topic("orders");
+        });
+        stage.settle().await;
+        stage
+            .operate(EAST, "recover --mirror west-to-east --topics orders --yes")
+            .await;
+        let prefix = log_of(&stage.east, "orders");
+        assert_eq!(prefix.start()..prefix.end(), 0..30);
+
+        stage.kill(EAST).await;
+        stage.east.state().faults.failing_api = None;
+        stage.start(EAST).await;
+
+        let copy = log_of(&stage.east, "orders");
+        assert_eq!(copy.start(), 30);
+        assert_eq!(copy.committed(), log_of(&stage.west, "orders").committed());
+    });
+}
+
 /// Ends with the operator's choice of west as the active cluster.
 async fn lose_first_records_of_east_and_state_topic_of_west(stage: &mut Stage) {
     stage.east.kill().await;
