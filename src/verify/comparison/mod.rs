@@ -269,10 +269,11 @@ impl Comparison {
         }
         outcome.has_filled_record |= is_filled;
 
-        // Outside of all known turns, the filler can be the control record of a stop.
-        let may_be_stop = offset >= rules.common.below && rules.common.running().is_none();
+        // A cleaner leaves a hole, and never a filler. Unless this turn has written the filler, it
+        // can be the control record of a stop, or older than a replacement of the source's last
+        // records. So not even a tombstone counts as expired here.
         if is_filled
-            && may_be_stop
+            && rules.common.running().is_none()
             && let Some(record) = source_record
         {
             self.keys.demand(Side::Destination, record);

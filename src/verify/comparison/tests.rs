@@ -129,6 +129,20 @@ fn holes_are_no_difference_only_below_the_end_of_the_compaction() {
 }
 
 #[test]
+fn a_filler_of_an_earlier_turn_is_no_expired_tombstone() {
+    let tombstone = [record(0, "a")];
+    let stopped = compacted(round(Author::Itself, 1, Some(1)));
+    let lacks_tombstone = |copy: &[VisibleBatch]| {
+        compare(stopped, &tombstone, copy)
+            .keys
+            .lacks(Side::Destination)
+    };
+
+    assert!(lacks_tombstone(&[control(0, TRUEMIRROR)]));
+    assert!(!lacks_tombstone(&[emptied(0)]));
+}
+
+#[test]
 fn the_fillers_of_a_bulk_fill_are_no_records() {
     for (has_bulk_fillers, expected) in [(true, None), (false, Some(0))] {
         let mut filler = record(0, "a");
