@@ -54,8 +54,8 @@ impl ReadModel {
 
 impl Earlier<'_> {
     /// True if a mirror without a pair may remove records of this topic only with approval: its
-    /// destination is in production, or was until a planned switch of the topic. Otherwise
-    /// `on_divergence` approves every repair.
+    /// destination is in production, or was until a planned switch of the topic or a start of other
+    /// topics. Otherwise `on_divergence` approves every repair.
     #[doc(hidden)]
     pub fn needs_approval(&self, topic: &Arc<str>) -> bool {
         let reverses_switch = self.there.is_some_and(|(there, destination_id)| {
@@ -64,7 +64,12 @@ impl Earlier<'_> {
                 there.is_of(&mirror, destination_id) && there.is_switched(&mirror, topic)
             })
         });
-        reverses_switch || self.here.has_moved_topics(self.mirror)
+
+        // A start records its topics, and shows only their records to the operator.
+        let taken_back = self.here.note(&NoteKind::TakenBack.of_mirror(self.mirror));
+        let was_never_shown = taken_back.is_some() && self.here.topic(self.mirror, topic).is_none();
+
+        reverses_switch || was_never_shown || self.here.has_moved_topics(self.mirror)
     }
 }
 

@@ -443,6 +443,12 @@ decisions! {
         draft.note_selection(mirror, selection);
     }
 
+    /// See `Note::TakenBack`.
+    #[doc(hidden)]
+    fn note_taken_back(draft, mirror: &Arc<str>) -> () {
+        draft.note_taken_back(mirror);
+    }
+
     /// Replaces the noted differences of a mirror.
     #[doc(hidden)]
     fn note_differences(draft, mirror: &Arc<str>, differences: NotedDifferences) -> () {

@@ -61,6 +61,11 @@ impl MirrorService {
         let selected = topics.clone();
         let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
 
+        // The start can end the last sign that applications have used the destination.
+        if pairing.is_none() && !request.dry_run && model.has_moved_topics(&mirror) {
+            self.states.note_taken_back(&mirror).await?;
+        }
+
         let mut results = Vec::new();
         let mut startable = Vec::new();
         let mut resumed = Vec::new();

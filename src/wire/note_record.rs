@@ -66,7 +66,7 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 41] = [
+const KINDS: [NoteKind; 42] = [
     NoteKind::Ended,
     NoteKind::FirstEnds,
     NoteKind::Repaired,
@@ -108,6 +108,7 @@ const KINDS: [NoteKind; 41] = [
     NoteKind::LeftFence,
     NoteKind::ReadFence,
     NoteKind::EpochsNotRaised,
+    NoteKind::TakenBack,
 ];
 
 const fn type_id_of(kind: NoteKind) -> i16 {
@@ -153,6 +154,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::LeftFence => 96,
         NoteKind::ReadFence => 97,
         NoteKind::EpochsNotRaised => 98,
+        NoteKind::TakenBack => 99,
     }
 }
 
@@ -335,6 +337,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         | Note::MirrorFinished
         | Note::Revived
         | Note::Resumed
+        | Note::TakenBack
         | Note::CommitsAhead => Numbers::new(),
         Note::FirstEnds(ends) | Note::Repaired(ends) | Note::FailoverOffsets(ends) => ends.clone(),
         Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
@@ -401,6 +404,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::Switched => Note::Switched,
         NoteKind::Revived => Note::Revived,
         NoteKind::Resumed => Note::Resumed,
+        NoteKind::TakenBack => Note::TakenBack,
         NoteKind::UnreadEndsAccepted => Note::UnreadEndsAccepted,
         NoteKind::MirrorFinished => Note::MirrorFinished,
         NoteKind::Finished => Note::Finished(match i64::from_be_bytes(take(ONLY_PLACE)) {
@@ -571,6 +575,7 @@ mod tests {
             (Note::Chosen, 37, [].into()),
             (Note::Revived, 93, [].into()),
             (Note::Resumed, 94, [].into()),
+            (Note::TakenBack, 99, [].into()),
             (Note::UnreadEndsAccepted, 89, [].into()),
             (Note::CommitsAhead, 72, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),

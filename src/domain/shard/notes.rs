@@ -97,6 +97,11 @@ impl Draft<'_> {
         }
     }
 
+    #[doc(hidden)]
+    pub fn note_taken_back(&mut self, mirror: &Arc<str>) {
+        self.set_note_of_mirror(mirror, Note::TakenBack);
+    }
+
     /// Nothing would remove the notes of a mirror that has no record.
     pub(super) fn may_have_notes(&self, mirror: &Arc<str>) -> bool {
         self.mirror(mirror).is_some_and(|record| !record.deleting)

@@ -126,6 +126,9 @@ pub enum Note {
     ReadFence(Vec<Arc<str>>),
     /// Why the last stop could not raise the leader epochs of all partitions.
     EpochsNotRaised(Arc<str>),
+    /// An operator has started topics of a one-way mirror while applications were using the
+    /// destination. They may have created other topics there. The key has no topic.
+    TakenBack,
 }
 
 impl Note {
@@ -172,6 +175,7 @@ impl Note {
             Self::SourceWiped(_) => NoteKind::SourceWiped,
             Self::ReadFence(_) => NoteKind::ReadFence,
             Self::EpochsNotRaised(_) => NoteKind::EpochsNotRaised,
+            Self::TakenBack => NoteKind::TakenBack,
         }
     }
 
@@ -380,6 +384,7 @@ pub enum NoteKind {
     SourceWiped,
     ReadFence,
     EpochsNotRaised,
+    TakenBack,
 }
 
 impl NoteKind {

@@ -1,4 +1,4 @@
-//! The deletions and truncations that `plan` and the dry run of `start` have shown to the operator.
+//! The deletions and truncations that `plan`, `start` and `recover` have shown to the operator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,11 +36,13 @@ impl Announcements {
         announced
     }
 
-    pub(super) fn add_dry_run(&mut self, output: &str) {
-        for (topic, words) in output
-            .lines()
-            .filter_map(|line| line.split_once(": truemirror would "))
-        {
+    /// From the output of a command or of its dry run.
+    pub(super) fn add_preview(&mut self, output: &str) {
+        let previews = output.lines().filter_map(|line| {
+            line.split_once(": truemirror would ")
+                .or_else(|| line.split_once(": truemirror will "))
+        });
+        for (topic, words) in previews {
             if words.contains("unknown number") {
                 self.has_unknown = true;
             } else if words.starts_with("DELETE") {
@@ -49,6 +51,10 @@ impl Announcements {
                 self.add(topic, Destruction::Truncated);
             }
         }
+    }
+
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
+        self.certain.iter().any(|(name, _)| **name == *topic)
     }
 
     fn add(&mut self, topic: &str, destruction: Destruction) {

@@ -10,7 +10,7 @@ use super::table::{
     EAST, INTO_EAST, INTO_WEST, WEST, configuration, lose_east_and_fail_over, start_mirror,
     start_pair,
 };
-use crate::kafka::Kafka;
+use crate::kafka::{Configs, Kafka};
 
 const RECREATE: &str = "policy.on_divergence = 'recreate'\n";
 
@@ -211,4 +211,34 @@ fn a_one_way_mirror_with_moved_topics_lets_the_operator_keep_or_repair_a_topic()
             assert!(!stage.has_finding(INTO_WEST, "partition-failed").await);
         });
     }
+}
+
+#[test]
+fn a_start_of_all_moved_topics_approves_nothing_for_a_topic_that_it_has_not_shown() {
+    play(async |stage| {
+        let file = configuration(&stage.east, &stage.west) + RECREATE;
+        stage.configure(
+            INTO_WEST,
+            &file.replace(r#""invoices""#, r#""invoices", "t.*""#),
+        );
+        stage.start(INTO_WEST).await;
+        stage.operate(INTO_WEST, "failover --all --yes").await;
+        stage
+            .west
+            .change(|state| state.create_topic("tickets", 1, Configs::new()));
+        produce(&stage.west, "tickets", 25);
+        stage.operate(INTO_WEST, "start --all --yes").await;
+
+        stage
+            .east
+            .change(|state| state.create_topic("tickets", 1, Configs::new()));
+        stage.settle().await;
+        assert_eq!(log_of(&stage.west, "tickets").end(), 25);
+
+        let repair = "recover --mirror east-to-west --topics tickets";
+        stage.expect(INTO_WEST, "status", 1, repair).await;
+        stage.operate(INTO_WEST, &format!("{repair} --yes")).await;
+        assert_eq!(log_of(&stage.west, "tickets").end(), 0);
+        assert_eq!(rescued(&stage.west), [25]);
+    });
 }

@@ -12,6 +12,7 @@ mod remedies;
 mod switches;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -363,12 +364,15 @@ impl<'w> Operator<'w> {
                 let previewing = mirror.borrow().command("start --all --dry-run");
                 let preview = previewing.await;
                 if preview.result.is_ok() {
-                    announced.add_dry_run(&preview.output);
+                    announced.add_preview(&preview.output);
                     let starting = mirror.borrow().command("start --all --yes");
                     starting.await;
                 }
             }
 
+            if !has_pair {
+                self.approve_unannounced(mirror, &rows, announced).await;
+            }
             self.remove_obstacles(mirror, &rows).await;
             for partition in &partitions {
                 let is_of_partition = |row: &&Value| {
@@ -389,6 +393,35 @@ impl<'w> Operator<'w> {
         })
         .await;
         mirror.borrow_mut().has_stopped_topics = false;
+    }
+
+    /// Approves the repair of the topics that the applications have created on the destination of
+    /// a one-way mirror. Any topic that a command has announced must need no further approval.
+    async fn approve_unannounced(
+        &self,
+        mirror: &Mirror,
+        rows: &[Value],
+        announced: &mut Announcements,
+    ) {
+        let waiting = rows
+            .iter()
+            .filter(|row| reason(row).contains("has approved their removal"));
+        let topics: BTreeSet<_> = waiting.filter_map(|row| row["topic"].as_str()).collect();
+
+        for topic in topics {
+            if announced.has_topic(topic) {
+                continue;
+            }
+            assert!(self.may_differ, "an equal copy of {topic} needs approval");
+
+            let recovering = mirror
+                .borrow()
+                .command(&format!("recover --topics {topic} --yes"));
+            let outcome = recovering.await;
+            if outcome.is_done() {
+                announced.add_preview(&outcome.output);
+            }
+        }
     }
 
     /// After an unplanned failover, the applications create a topic again that was too new for the
