@@ -127,6 +127,7 @@ codes! {
     TopicsLeftBehind = "topics-left-behind",
     NoLongerMirrored = "no-longer-mirrored",
     DeletedTopicInUse = "deleted-topic-in-use",
+    MayBeRecreated = "may-be-recreated",
     NotFenced = "not-fenced",
     BatchLimitLowered = "batch-limit-lowered",
     StricterBrokers = "stricter-brokers",

@@ -260,6 +260,11 @@ impl Code {
                 in_check: InCheck::NoRow,
                 ..usual
             },
+            Self::MayBeRecreated => Rules {
+                in_check: InCheck::NoRow,
+                in_failover: InFailover::Warns,
+                ..usual
+            },
             Self::DeletedTopicInUse | Self::NotFenced => Rules {
                 is_logged: true,
                 ..usual

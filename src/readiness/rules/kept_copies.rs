@@ -228,6 +228,7 @@ pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     };
     subscribed_topics(facts, &kept)
         .into_iter()
+        .chain(possibly_recreated(facts, &kept))
         .chain(empty_selection(facts, &kept))
         .chain([note])
         .collect()
@@ -280,6 +281,34 @@ fn subscribed_topics(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Findi
         topic_command(facts, "failover", &topics)
     );
     Some(Finding::new(Task, Code::DeletedTopicInUse, text, remedy).about(topics))
+}
+
+/// A source can have recreated a deleted topic just before it became unreachable. `failover --all`
+/// leaves the old copy read-only, so the applications of the new topic could not write.
+fn possibly_recreated(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
+    if kept.deleted.is_empty() || facts.source.listing.is_known() {
+        return None;
+    }
+
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let topics: Vec<_> = kept
+        .deleted
+        .iter()
+        .map(|(topic, _)| Arc::clone(topic))
+        .collect();
+    let text = format!(
+        "{source} deleted {}, and truemirror cannot check for a new topic of the same name\n\
+         a failover of all topics leaves the old records on {destination} read-only",
+        in_words(&topics)
+    );
+    let remedy = format!(
+        "if applications use such a topic again, make it writable: {}",
+        topic_command(facts, "failover", &topics)
+    );
+    Some(Finding::new(Note, Code::MayBeRecreated, text, remedy).about(topics))
 }
 
 fn outlook_in_words(facts: &MirrorFacts<'_>, outlook: &Outlook) -> String {

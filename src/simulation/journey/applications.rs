@@ -96,7 +96,7 @@ pub(super) fn numbers(log: &Log) -> Numbers {
     log.committed().iter().filter_map(number).collect()
 }
 
-fn log<'s>(state: &'s mut State, partition: &TopicPartition) -> &'s mut Log {
+pub(super) fn log<'s>(state: &'s mut State, partition: &TopicPartition) -> &'s mut Log {
     let Ok(stored) = state.partition(&partition.topic, partition.partition) else {
         panic!("the active cluster has lost {partition}");
     };
@@ -556,6 +556,14 @@ impl Applications {
         if group == 1 && self.has_open_commit && !self.is_fenced(&partition) {
             self.cluster.state().group(GROUPS[group]).unstable = [partition].into();
         }
+    }
+
+    /// A group reads up to `end`, or as far as the open transactions let it.
+    pub(super) fn consume_up_to(&mut self, name: &str, partition: &TopicPartition, end: i64) {
+        let group = GROUPS.iter().position(|group| *group == name).unwrap();
+        let from = self.position(group, partition);
+        let stable = log(&mut self.cluster.state(), partition).last_stable();
+        self.commit(group, partition, end.min(stable).max(from));
     }
 
     /// An operator sets the offset of a group, forwards or backwards.

@@ -175,7 +175,7 @@ impl Judge<'_> {
     pub(super) async fn judge_stop(&self, before: Before, stop: &Outcome) {
         let report = statements::report_of_stop(stop);
         let is_incomplete = matches!(stop.result, Ok(INCOMPLETE));
-        self.judge_writable();
+        self.judge_writable(&statements::left_read_only(stop));
 
         let is_calm = !self.world.is_disturbed_since(before.story_length);
         let has_answered = is_calm && self.has_lasted(before.contact, Contact::Full);
@@ -209,13 +209,15 @@ impl Judge<'_> {
         }
     }
 
-    fn judge_writable(&self) {
+    /// The stop has said that the `read_only` topics need a failover of their own.
+    fn judge_writable(&self, read_only: &BTreeSet<&str>) {
         let destination = self.mirror.borrow().destination.clone();
         let state = destination.state();
         let denied = state.topics.keys().find(|name| {
             let original = name.strip_prefix(self.duty.prefix).unwrap_or_default();
             original.starts_with('t')
                 && self.duty.has_topic(original)
+                && !read_only.contains(original)
                 && state.denies_write(name, APPLICATIONS)
         });
         if let Some(topic) = denied {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use truemirror_cli::exit::{DONE, INCOMPLETE};
 use truemirror_cli::operate::OperateError;
+use truemirror_domain::types::TopicPartition;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::deployment::Outcome;
@@ -147,6 +148,48 @@ impl Remedy {
     pub(super) fn words(&self, flag: &str) -> String {
         format!("{} {flag} --topics {}", self.verb, self.topics)
     }
+}
+
+/// The deleted topics that a failover says it has left read-only.
+pub(super) fn left_read_only(failover: &Outcome) -> BTreeSet<&str> {
+    let remedies = failover.errors.lines().filter_map(|line| {
+        let (_, command) = line.split_once("make it writable: truemirror failover")?;
+        command.split_once("--topics ")
+    });
+    remedies.flat_map(|(_, topics)| topics.split(',')).collect()
+}
+
+/// An offset up to which a group must consume before a switch.
+#[derive(Debug)]
+pub(super) struct Backlog<'t> {
+    pub(super) group: &'t str,
+    pub(super) partition: TopicPartition,
+    pub(super) end: i64,
+}
+
+/// From the refusal of a switch whose destination is missing the oldest records of a topic.
+pub(super) fn backlogs(switch: &Outcome) -> Vec<Backlog<'_>> {
+    if !switch
+        .errors
+        .contains("until its groups have consumed these records")
+    {
+        return Vec::new();
+    }
+
+    let backlogs = switch.errors.lines().filter_map(|line| {
+        let (_, flags) = line.split_once("--reset-offsets ")?;
+        let words: Vec<&str> = flags.split(' ').collect();
+        let ["--group", group, "--topic", partition, "--to-offset", end] = *words.get(..6)? else {
+            return None;
+        };
+        let (topic, index) = partition.split_once(':')?;
+        Some(Backlog {
+            group,
+            partition: TopicPartition::new(topic, index.parse().ok()?),
+            end: end.parse().ok()?,
+        })
+    });
+    backlogs.collect()
 }
 
 /// The whole text of a finding. The reason of a partition can have a remedy too.

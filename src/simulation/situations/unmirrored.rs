@@ -566,3 +566,27 @@ fn deleted_topics_leave_no_state_record_metric_series_or_acl_behind() {
         assert_eq!(counts(stage, waves, topics_of_wave).await, at_start);
     });
 }
+
+#[test]
+fn a_failover_without_the_source_names_the_deleted_topics_that_stay_read_only() {
+    play(async |stage| {
+        start_pair(stage, "").await;
+        delete(&stage.east, TOPIC);
+        stage.settle().await;
+        assert!(!stage.has_finding(WEST, "may-be-recreated").await);
+
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        create(&stage.east, TOPIC, 1, 20);
+
+        let remedy = "failover --mirror east-to-west --topics tickets";
+        stage
+            .expect(WEST, "failover --to west --yes", 0, remedy)
+            .await;
+        assert!(is_fenced(&stage.west, TOPIC));
+
+        stage.operate(WEST, &format!("{remedy} --yes")).await;
+        assert!(!is_fenced(&stage.west, TOPIC));
+        assert!(!stage.has_finding(WEST, "may-be-recreated").await);
+    });
+}

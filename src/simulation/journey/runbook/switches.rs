@@ -13,9 +13,10 @@ use truemirror_domain::types::TopicPartition;
 use super::{Losses, Mirror, Operator, restart};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
-use crate::journey::applications::FORGOTTEN;
+use crate::journey::applications::{FORGOTTEN, log};
 use crate::journey::deployment::Outcome;
 use crate::journey::judge::Readiness;
+use crate::journey::statements::{Backlog, backlogs};
 use crate::journey::world::{Events, World};
 use crate::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
 
@@ -386,6 +387,8 @@ impl<'w> Operator<'w> {
                 Box::pin(self.await_former_state()).await;
             }
 
+            self.consume_backlogs(&ended);
+
             // A long transaction can refuse a switch again and again.
             failures += 1;
             if failures == 3 {
@@ -394,6 +397,27 @@ impl<'w> Operator<'w> {
             Err(format!("a switch fails: {ended:?}"))
         })
         .await;
+    }
+
+    /// Retention on the old cluster can remove records between a switch and the start of the
+    /// reverse mirror. The groups must then consume them before they move back.
+    fn consume_backlogs(&self, refusal: &Outcome) {
+        for Backlog {
+            group,
+            partition,
+            end,
+        } in backlogs(refusal)
+        {
+            let start = log(&mut self.clusters().destination.state(), &partition).start();
+            assert!(
+                end <= start,
+                "a switch waits for offset {end} of {partition}, and its copy starts at {start}"
+            );
+
+            info!(group, %partition, end, "a group consumes its backlog");
+            let mut applications = self.world.applications.borrow_mut();
+            applications.consume_up_to(group, &partition, end);
+        }
     }
 
     /// Runs the command once. `None` if it is killed.

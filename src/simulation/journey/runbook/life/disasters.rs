@@ -14,7 +14,7 @@ use super::{Life, pause};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::runbook::restart;
-use crate::journey::statements::{WAITING_STOP, has_stopped};
+use crate::journey::statements::{WAITING_STOP, has_stopped, left_read_only};
 use crate::kafka::{APPLICATIONS, Configs};
 use crate::network::{self, Cut};
 
@@ -189,6 +189,15 @@ impl Life<'_> {
         // A repeated failover repeats the result of the first one.
         if self.has_applications_at(1 - to) {
             Box::pin(judge.judge_stop(before, &outcome)).await;
+        }
+
+        for topic in left_read_only(&outcome) {
+            if self.used.contains_key(topic) {
+                let words = format!("failover --topics {topic} --yes --json");
+                self.operator
+                    .repeat_command(&self.world.mirrors[1 - to], &words, has_stopped)
+                    .await;
+            }
         }
 
         self.main = to;
