@@ -117,6 +117,8 @@ struct Mirror {
     config_holds: ConfigHolds,
     open_transactions: OpenTransactions,
     reporter: Reporter,
+    /// A report waits for the high watermarks of the destination.
+    is_report_due: bool,
 }
 
 impl Mirror {
@@ -160,6 +162,7 @@ impl Mirror {
             config_holds: ConfigHolds::default(),
             open_transactions: OpenTransactions::default(),
             reporter: Reporter::new(),
+            is_report_due: false,
             cx,
         }
     }
@@ -530,6 +533,9 @@ impl Mirror {
                 self.run_actions();
                 let keys: Vec<_> = watermarks.iter().map(|(tag, _)| tag.key).collect();
                 retention::trim(&mut self.partitions, &keys, &self.cx, &mut self.effects);
+                if self.is_report_due && !self.reads.is_reading_watermarks() {
+                    self.report(Instant::now());
+                }
             }
             Response::Filled(lane, responses) => self
                 .markers
@@ -705,13 +711,10 @@ impl Mirror {
             }
             Timer::Report => {
                 effects.wake_in(status::report_pause(partitions), timer);
-                status::measure(partitions, now, cx);
                 retention::find_missed_deletions(partitions, now, cx, effects);
                 self.verifier.earn(partitions, cx);
                 self.reporter.report_memory(self.memory.held_bytes(), cx);
-                let limits = self.limits();
-                self.reporter
-                    .report(&mut self.partitions, &limits, now, &self.cx);
+                self.request_report(now);
             }
             Timer::Waited(tag, id) => self.drive(tag, |machine| machine.waited(id)),
             Timer::Retry(key) => partitions.each(&[key], |partition| {
@@ -760,17 +763,46 @@ impl Mirror {
         }
     }
 
+    /// The lag counts from the destination's high watermarks. They are read right before a report,
+    /// because an older value would add all records that have been mirrored since.
+    fn request_report(&mut self, now: Instant) {
+        let keys = self.busy_partitions();
+        self.reads
+            .read_watermarks(&self.partitions, &keys, &self.cx, &mut self.effects);
+
+        // A broker that has not responded for a whole interval delays no further report. The lag of
+        // its partitions grows meanwhile.
+        if self.is_report_due || !self.reads.is_reading_watermarks() {
+            self.report(now);
+        }
+        self.is_report_due = self.reads.is_reading_watermarks();
+    }
+
+    fn report(&mut self, now: Instant) {
+        self.is_report_due = false;
+        status::measure(&mut self.partitions, now, &self.cx);
+        let limits = self.limits();
+        self.reporter
+            .report(&mut self.partitions, &limits, now, &self.cx);
+    }
+
+    fn busy_partitions(&self) -> Vec<PartitionKey> {
+        let busy = self
+            .partitions
+            .iter()
+            .filter(|partition| !partition.is_idle());
+        busy.map(|partition| partition.key()).collect()
+    }
+
     /// Repeats the actions that no response triggers.
     fn tick(&mut self, now: Instant) {
+        let keys: &[_] = &self.busy_partitions();
         let Self {
             cx,
             effects,
             partitions,
             ..
         } = self;
-
-        let busy = partitions.iter().filter(|partition| !partition.is_idle());
-        let keys: &[_] = &busy.map(|partition| partition.key()).collect::<Vec<_>>();
 
         partitions.each(keys, |partition| {
             partition.free_stalled_queue(now);

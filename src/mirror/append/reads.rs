@@ -135,6 +135,10 @@ impl Reads {
         }
     }
 
+    pub(crate) fn is_reading_watermarks(&self) -> bool {
+        !self.reading_watermarks.is_empty()
+    }
+
     pub(crate) fn watermarks_read(
         &mut self,
         broker: BrokerId,

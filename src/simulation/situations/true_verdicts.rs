@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::damage::{offset, set_offset};
 use super::play;
-use super::stage::produce;
+use super::stage::{Stage, produce};
 use super::table::{EAST, INTO_WEST, WEST, start_mirror, start_pair};
 
 #[test]
@@ -144,4 +144,38 @@ fn a_standby_that_was_installed_again_is_copied_or_named() {
             assert_eq!(status.exit_code == 0, copied == 100, "{status:?}");
         }
     });
+}
+
+#[test]
+fn the_lag_of_a_busy_partition_has_only_records_that_the_copy_lacks() {
+    const LIST_OFFSETS: i16 = 2;
+    const PAUSE: Duration = Duration::from_millis(10);
+
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        let produce_for = async |seconds: u32| {
+            let mut highest_lag = 0.0;
+            for _ in 0..100 * seconds {
+                produce(&stage.east, "orders", 1);
+                sleep(PAUSE).await;
+                highest_lag = f64::max(highest_lag, lag_of_orders(stage));
+            }
+            highest_lag
+        };
+
+        // A round trip takes a few milliseconds.
+        let lag = produce_for(5).await;
+        assert!(lag <= 3.0, "{lag}");
+
+        // A record counts until it is known to be replicated. The last report is at most a second
+        // old.
+        stage.west.state().faults.failing_api = Some(LIST_OFFSETS);
+        let lag = produce_for(5).await;
+        assert!(lag >= 400.0, "{lag}");
+    });
+}
+
+fn lag_of_orders(stage: &Stage) -> f64 {
+    let series = r#"truemirror_lag_records{mirror="east-to-west",partition="0",topic="orders"}"#;
+    stage.metric(INTO_WEST, series)
 }
