@@ -1,12 +1,15 @@
 //! Counts the records that a deletion or a truncation removes. Must not save them.
 
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use futures::{StreamExt, TryStreamExt, stream};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::permit::Approval;
 use truemirror_rescue::{Pick, Rescue};
+use truemirror_verify::PARTITIONS_AT_ONCE;
 use truemirror_wire::records::Record;
 
-use super::comparison::COMPARED_AT_ONCE;
 use super::needs::Extent;
 use super::subject::Subject;
 use super::unknown::Unknown;
@@ -30,24 +33,25 @@ pub struct Amount {
 #[derive(Debug, Default)]
 struct Tally {
     records: u64,
-    bytes_read: usize,
     has_unread_offsets: bool,
 }
 
 impl Tally {
-    fn may_read_more(&self) -> bool {
-        self.bytes_read < COUNTED_BYTES
+    fn plus(self, other: Self) -> Self {
+        Self {
+            records: self.records.saturating_add(other.records),
+            has_unread_offsets: self.has_unread_offsets || other.has_unread_offsets,
+        }
     }
 
-    fn add_batch(&mut self, records: usize, bytes: usize) {
+    fn add_batch(&mut self, records: usize) {
         self.records = self
             .records
             .saturating_add(records.try_into().unwrap_or(u64::MAX));
-        self.bytes_read = self.bytes_read.saturating_add(bytes);
     }
 
     /// Each of these offsets can have a record.
-    fn add_unread(&mut self, offsets: std::ops::Range<i64>) {
+    fn add_unread(&mut self, offsets: Range<i64>) {
         let unread = u64::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(0);
         self.records = self.records.saturating_add(unread);
         self.has_unread_offsets |= unread > 0;
@@ -104,7 +108,7 @@ impl Subject<'_> {
         });
 
         let counts = counts
-            .buffer_unordered(COMPARED_AT_ONCE)
+            .buffer_unordered(PARTITIONS_AT_ONCE)
             .try_collect::<Vec<u64>>()
             .await;
         Ok(counts
@@ -114,22 +118,40 @@ impl Subject<'_> {
     }
 
     async fn count_whole_topic(&self) -> Result<Tally, Unknown> {
-        let mut tally = Tally::default();
-        for (index, ends) in self.ends(Side::Destination).await? {
-            let mut unread = ends.log_start..ends.high_watermark;
-            let mut reader = self.reader(Side::Destination, index, unread.clone());
+        let logs = self.ends(Side::Destination).await?;
+        let bytes_read = &AtomicUsize::new(0);
 
-            while tally.may_read_more() && !unread.is_empty() {
-                match reader.next().await.map_err(Unknown::of)? {
-                    Some(batch) => {
-                        tally.add_batch(batch.records.len(), batch.size_bytes);
-                        unread.start = batch.end_offset;
-                    }
-                    None => unread.start = unread.end,
+        let counts = stream::iter(logs).map(|(index, ends)| {
+            self.count_partition(index, ends.log_start..ends.high_watermark, bytes_read)
+        });
+        let tallies: Vec<_> = counts
+            .buffer_unordered(PARTITIONS_AT_ONCE)
+            .try_collect()
+            .await?;
+        Ok(tallies.into_iter().fold(Tally::default(), Tally::plus))
+    }
+
+    /// All partitions of the topic share `bytes_read`.
+    async fn count_partition(
+        &self,
+        index: i32,
+        mut unread: Range<i64>,
+        bytes_read: &AtomicUsize,
+    ) -> Result<Tally, Unknown> {
+        let mut tally = Tally::default();
+        let mut reader = self.reader(Side::Destination, index, unread.clone());
+
+        while bytes_read.load(Ordering::Relaxed) < COUNTED_BYTES && !unread.is_empty() {
+            match reader.next().await.map_err(Unknown::of)? {
+                Some(batch) => {
+                    tally.add_batch(batch.records.len());
+                    bytes_read.fetch_add(batch.size_bytes, Ordering::Relaxed);
+                    unread.start = batch.end_offset;
                 }
+                None => unread.start = unread.end,
             }
-            tally.add_unread(unread);
         }
+        tally.add_unread(unread);
         Ok(tally)
     }
 }
@@ -147,12 +169,10 @@ mod tests {
         ];
         for (case, position, end, records, has_unread_offsets) in cases {
             let mut tally = Tally::default();
-            assert!(tally.may_read_more());
-
-            tally.add_batch(3, COUNTED_BYTES);
+            tally.add_batch(3);
             tally.add_unread(position..end);
+            let tally = tally.plus(Tally::default());
 
-            assert!(!tally.may_read_more());
             assert_eq!(tally.records, records, "{case}");
             assert_eq!(tally.has_unread_offsets, has_unread_offsets, "{case}");
         }

@@ -12,15 +12,12 @@ use truemirror_domain::gate::Destruction;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_takeover::Cut;
-use truemirror_verify::Surplus;
 use truemirror_verify::alignment::Alignment;
+use truemirror_verify::{PARTITIONS_AT_ONCE, Surplus};
 use truemirror_wire::reason_text;
 
 use super::subject::Subject;
 use super::unknown::Unknown;
-
-/// Partitions that are compared at the same time.
-pub(super) const COMPARED_AT_ONCE: usize = 4;
 
 /// The result of comparing a topic with its source. The variants are ordered from the best to the
 /// worst, and a topic has the worst verdict of its partitions.
@@ -49,7 +46,7 @@ impl Subject<'_> {
     /// Compares these partitions in order, up to the first one that differs.
     pub async fn compare(&self, partitions: Vec<i32>) -> TopicComparison {
         let verdicts = stream::iter(partitions).map(|index| self.compare_partition(index));
-        let mut verdicts = verdicts.buffered(COMPARED_AT_ONCE);
+        let mut verdicts = verdicts.buffered(PARTITIONS_AT_ONCE);
 
         let mut worst = TopicComparison::Same;
         while let Some(verdict) = verdicts.next().await {
@@ -59,6 +56,16 @@ impl Subject<'_> {
             }
         }
         worst
+    }
+
+    /// Those of `partitions` whose logs are not known to be equal.
+    pub async fn unequal_partitions(&self, partitions: Vec<i32>) -> Vec<i32> {
+        let comparisons = stream::iter(partitions).map(|index| async move {
+            let verdict = self.compare_partition(index).await;
+            (verdict != TopicComparison::Same).then_some(index)
+        });
+        let unequal: Vec<_> = comparisons.buffered(PARTITIONS_AT_ONCE).collect().await;
+        unequal.into_iter().flatten().collect()
     }
 
     async fn compare_partition(&self, index: i32) -> TopicComparison {
@@ -106,24 +113,26 @@ impl Subject<'_> {
     /// By partition: the tail of its log that only the destination has. Leaves out partitions
     /// without such a tail.
     pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
-        let own_beginnings = self.own_beginnings().await?;
+        let own_beginnings = &self.own_beginnings().await?;
 
-        let mut surpluses = Vec::new();
-        for index in partitions {
+        let searches = stream::iter(partitions).map(|index| async move {
             let logs = self.both_logs(index);
             let surplus = Box::pin(logs.surplus(self.earlier_copy(index))).await;
-            if let Some(mut surplus) = surplus.map_err(Unknown::of)? {
-                // A copy that ends below the start of its source gets a gap, whose removal takes
-                // all earlier records along.
-                if let Some(own) = own_beginnings.get(&index)
-                    && surplus.from < own.end
-                {
-                    surplus.own_from = surplus.own_from.min(own.start);
-                }
-                surpluses.push((index, surplus));
+            let Some(mut surplus) = surplus.map_err(Unknown::of)? else {
+                return Ok::<_, Unknown>(None);
+            };
+
+            // A copy that ends below the start of its source gets a gap, whose removal takes all
+            // earlier records along.
+            if let Some(own) = own_beginnings.get(&index)
+                && surplus.from < own.end
+            {
+                surplus.own_from = surplus.own_from.min(own.start);
             }
-        }
-        Ok(surpluses)
+            Ok(Some((index, surplus)))
+        });
+        let surpluses: Vec<_> = searches.buffered(PARTITIONS_AT_ONCE).try_collect().await?;
+        Ok(surpluses.into_iter().flatten().collect())
     }
 
     /// By partition: the first offset at which the destination can have a record that the source
@@ -162,7 +171,7 @@ impl Subject<'_> {
             }
             Ok((index, offset))
         });
-        starts.buffered(COMPARED_AT_ONCE).try_collect().await
+        starts.buffered(PARTITIONS_AT_ONCE).try_collect().await
     }
 
     /// True if this turn has mirrored the partition, and has found no difference in it.

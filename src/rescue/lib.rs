@@ -17,6 +17,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -30,6 +31,7 @@ use truemirror_kafka::network::connect::BadAddress;
 use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
+use truemirror_verify::PARTITIONS_AT_ONCE;
 use truemirror_verify::zip::ZipReader;
 use truemirror_wire::encode::EncodeError;
 use truemirror_wire::error_code::ErrorCode;
@@ -40,9 +42,6 @@ use self::logs::LogBounds;
 use self::shifted::Originals;
 pub use self::topic::RescueTopic;
 use self::writer::Writer;
-
-/// Partitions that are saved at the same time. Each holds a batch of both logs and one to write.
-const SAVED_AT_ONCE: usize = 4;
 
 /// The most passes over a topic. Each pass saves what other programs have written since the last.
 const MOST_PASSES: u32 = 10;
@@ -223,7 +222,10 @@ impl Rescue {
                     records,
                 })
             });
-            let pass: Vec<_> = saves.buffer_unordered(SAVED_AT_ONCE).try_collect().await?;
+            let pass: Vec<_> = saves
+                .buffer_unordered(PARTITIONS_AT_ONCE)
+                .try_collect()
+                .await?;
 
             let mut has_new_ends = false;
             for saved in pass {
@@ -272,23 +274,27 @@ impl Rescue {
     }
 
     /// Saves the records at these `offsets` while they fit into `room`, and takes their bytes off
-    /// it. Returns the offset up to which the partition is saved.
+    /// it. Several partitions can share the room. Returns the offset up to which this one is saved.
     #[doc(hidden)]
     pub async fn save_within(
         &self,
         index: i32,
         offsets: Range<i64>,
-        room: &mut u64,
+        room: &AtomicU64,
     ) -> Result<i64, RescueError> {
         let mut saved_end = offsets.end;
         let mut while_it_fits = |record: &Record| {
             let size = u64::try_from(largest_size(record)).unwrap_or(u64::MAX);
-            if record.offset >= offsets.end || size > *room {
-                saved_end = saved_end.min(record.offset);
-                return Pick::Stop;
+            let take_room = || {
+                room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| {
+                    room.checked_sub(size)
+                })
+            };
+            if record.offset < offsets.end && take_room().is_ok() {
+                return Pick::Save;
             }
-            *room -= size;
-            Pick::Save
+            saved_end = saved_end.min(record.offset);
+            Pick::Stop
         };
 
         self.save_picked(index, offsets.start, &mut while_it_fits)
@@ -302,7 +308,10 @@ impl Rescue {
     #[doc(hidden)]
     pub async fn save_partitions(&self, starts: Vec<(i32, i64)>) -> Result<u64, RescueError> {
         let saves = stream::iter(starts).map(|(index, from)| self.save_partition(index, from));
-        let counts: Vec<u64> = saves.buffer_unordered(SAVED_AT_ONCE).try_collect().await?;
+        let counts: Vec<u64> = saves
+            .buffer_unordered(PARTITIONS_AT_ONCE)
+            .try_collect()
+            .await?;
         Ok(counts.into_iter().fold(0, u64::saturating_add))
     }
 

@@ -50,6 +50,10 @@ pub use self::sample::Sample;
 pub use self::sides::{BothTopics, Sides, Unread};
 pub use self::surplus::{NoSurplus, Surplus};
 
+/// The partitions of one topic that a preview, a rescue or a repair reads at the same time. Each
+/// needs some dozen round trips, and holds a response of about 1 MiB from both clusters.
+pub const PARTITIONS_AT_ONCE: usize = 16;
+
 /// Topics whose configs one request describes.
 const CONFIGS_AT_ONCE: usize = 200;
 

@@ -17,7 +17,7 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
-use truemirror_verify::{BothTopics, PartitionHistory};
+use truemirror_verify::{BothTopics, PARTITIONS_AT_ONCE, PartitionHistory};
 use truemirror_wire::reason_text;
 
 use super::markers::{self, Coordinators, follows_clients};
@@ -32,15 +32,11 @@ use crate::timed_cluster::TimedCluster;
 /// The maximum number of comparisons at the same time for one pair of leaders. Each comparison
 /// reads up to 1 MiB from both sides. The limit is for each pair, so that a slow broker does not
 /// delay the comparisons of others.
-const AT_ONCE: usize = 4;
+const AT_ONCE: usize = PARTITIONS_AT_ONCE;
 
 /// The comparison with an empty copy needs only the ends of both logs, and all partitions share the
 /// requests for them.
 const EMPTY_AT_ONCE: usize = 1_000;
-
-/// A copy that was stopped while it was empty also reads the ends of the other partitions of its
-/// topic.
-const STOPPED_EMPTY_AT_ONCE: usize = 16;
 
 /// The reason of a partition whose topic is
 /// [outdated](truemirror_domain::topics::desired::TopicSet::outdated).
@@ -86,10 +82,13 @@ impl Aligner {
             // All records that the destination has when the fence is written stay there.
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));
         } else if let Some(pair) = partition.source().fetcher() {
-            let at_once = match end {
-                0 if partition.newest_turn(cx).stopped_end() == Some(0) => STOPPED_EMPTY_AT_ONCE,
-                0 => EMPTY_AT_ONCE,
-                _ => AT_ONCE,
+            // A copy that was stopped while it was empty also reads the ends of the other
+            // partitions of its topic.
+            let needs_only_ends = end == 0 && partition.newest_turn(cx).stopped_end() != Some(0);
+            let at_once = if needs_only_ends {
+                EMPTY_AT_ONCE
+            } else {
+                AT_ONCE
             };
             let tag = partition.tag();
             let comparisons = self.pairs.entry(pair).or_default();

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::{StreamExt, stream};
 use tracing::{info, warn};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::{BySide, Side};
@@ -15,6 +17,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::TopicId;
 use truemirror_removal::{Subject, rescue_starts_of};
 use truemirror_rescue::Rescue;
+use truemirror_verify::PARTITIONS_AT_ONCE;
 
 use super::context::Context;
 use super::describe::{at_destination, at_source, count};
@@ -164,34 +167,48 @@ impl<'p> Pass<'p> {
     ) -> Result<(), StepError> {
         let (context, topic) = (self.context, self.subject.name);
 
-        for (index, offsets) in unsaved {
-            let room_before = self.room;
-            let saving = Box::pin(rescue.save_within(index, offsets.clone(), &mut self.room)).await;
-            let saved_end =
-                saving.map_err(|error| rescue_error(context, topic, &self.rescue_topic, error))?;
-            let bytes = room_before - self.room;
+        let room = &AtomicU64::new(self.room);
+        let saves = stream::iter(unsaved).map(|(index, offsets)| async move {
+            let end = offsets.end;
+            let saved_end = Box::pin(rescue.save_within(index, offsets, room)).await;
+            (index, end, saved_end)
+        });
+        let saves: Vec<_> = saves.buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
 
-            if self.progress.bytes == 0 && bytes > 0 {
-                info!(
-                    mirror = %context.mirror, %topic, rescue_topic = %self.rescue_topic,
-                    "rescuing the records that exist only on {} while the repair waits for approval",
-                    context.destination.name()
-                );
-                record_failover_offsets(context, &self.subject, Arc::clone(&self.rescue_topic))
-                    .await?;
-            }
-            self.progress.bytes = self.progress.bytes.saturating_add(bytes);
-            self.progress
-                .saved
-                .entry(index)
-                .and_modify(|saved| saved.end = saved_end);
+        // The progress of each partition counts, even if another one has failed.
+        let mut outcome = Ok(());
+        for (index, end, saved_end) in saves {
+            let saved = saved_end
+                .map_err(|error| rescue_error(context, topic, &self.rescue_topic, error))
+                .and_then(|saved_end| self.note_saved(index, saved_end, end));
+            outcome = outcome.and(saved);
+        }
 
-            if saved_end < offsets.end {
-                return Err(StepError::refusal(format!(
-                    "without approval, truemirror rescues at most {TOPIC_LIMIT_GIB} GiB per topic \
-                     and {MIRROR_LIMIT_GIB} GiB per mirror"
-                )));
-            }
+        let bytes = self.room - room.load(Ordering::Relaxed);
+        if self.progress.bytes == 0 && bytes > 0 {
+            info!(
+                mirror = %context.mirror, %topic, rescue_topic = %self.rescue_topic,
+                "rescuing the records that exist only on {} while the repair waits for approval",
+                context.destination.name()
+            );
+            record_failover_offsets(context, &self.subject, Arc::clone(&self.rescue_topic)).await?;
+        }
+        self.progress.bytes = self.progress.bytes.saturating_add(bytes);
+        outcome
+    }
+
+    /// Fails if the partition is not saved up to its `end`, because the room is used up.
+    fn note_saved(&mut self, index: i32, saved_end: i64, end: i64) -> Result<(), StepError> {
+        self.progress
+            .saved
+            .entry(index)
+            .and_modify(|saved| saved.end = saved_end);
+
+        if saved_end < end {
+            return Err(StepError::refusal(format!(
+                "without approval, truemirror rescues at most {TOPIC_LIMIT_GIB} GiB per topic and \
+                 {MIRROR_LIMIT_GIB} GiB per mirror"
+            )));
         }
         Ok(())
     }

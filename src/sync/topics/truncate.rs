@@ -170,19 +170,6 @@ pub(super) async fn give_partitions_back(
     }
 }
 
-/// Leaves out the partitions in which mirroring can continue. While a repair waits, the source may
-/// compact records that were just mirrored there, which then look like the destination's own. Such
-/// a partition keeps all of its records, as it would if the gate stopped the whole repair.
-async fn partitions_to_repair(subject: &Subject<'_>, partitions: Vec<i32>) -> Vec<i32> {
-    let mut to_repair = Vec::new();
-    for index in partitions {
-        if subject.compare(vec![index]).await != removal::TopicComparison::Same {
-            to_repair.push(index);
-        }
-    }
-    to_repair
-}
-
 /// Removes the end that only the destination has from each partition. No process may write to them.
 pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result<(), RepairError> {
     let takeover = takeover(context)?;
@@ -221,7 +208,10 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         let own = rescue_starts_of(&surpluses);
         let admitted = admit(context, subject, &own).await;
         if matches!(admitted, Err(RepairError::Fatal(_))) {
-            partitions = Box::pin(partitions_to_repair(subject, partitions)).await;
+            // While a repair waits, the source may compact records that were just mirrored, which
+            // then look like the destination's own. A partition in which mirroring can continue
+            // keeps all of its records, as it would if the gate stopped the whole repair.
+            partitions = Box::pin(subject.unequal_partitions(partitions)).await;
             if partitions.len() < surpluses.len() {
                 continue;
             }

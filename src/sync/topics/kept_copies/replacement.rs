@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
@@ -16,6 +17,7 @@ use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::topics::rescue::next_rescue_topic;
 use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_rescue::{Rescue, RescueError, RescueParts};
+use truemirror_verify::PARTITIONS_AT_ONCE;
 
 use super::check::CheckedCopy;
 use super::proof::{FreshFacts, delete};
@@ -24,9 +26,6 @@ use crate::topics::describe::{at_destination, count};
 use crate::topics::recreate::DRAIN;
 use crate::topics::rescue::rescue_error;
 use crate::topics::step_error::StepError;
-
-/// Partitions that are saved at the same time.
-const SAVED_AT_ONCE: usize = 8;
 
 /// If anything has changed meanwhile, the copy stays, and the next check decides again.
 pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
@@ -155,7 +154,10 @@ async fn save_offsets(
     let rescue = Rescue::new(parts).map_err(step_error)?.without_original();
 
     let saves = stream::iter(offsets).map(|(index, range)| save_partition(&rescue, index, range));
-    let saved: Result<Vec<_>, _> = saves.buffer_unordered(SAVED_AT_ONCE).try_collect().await;
+    let saved: Result<Vec<_>, _> = saves
+        .buffer_unordered(PARTITIONS_AT_ONCE)
+        .try_collect()
+        .await;
     rescue.close().await;
     saved.map_err(step_error)?;
 
@@ -168,10 +170,8 @@ async fn save_partition(
     index: i32,
     offsets: Range<i64>,
 ) -> Result<i64, RescueError> {
-    let mut unlimited_room = u64::MAX;
-    rescue
-        .save_within(index, offsets, &mut unlimited_room)
-        .await
+    let unlimited_room = AtomicU64::new(u64::MAX);
+    rescue.save_within(index, offsets, &unlimited_room).await
 }
 
 async fn rescue_parts(
