@@ -1,3 +1,4 @@
+import com.sun.tools.attach.VirtualMachine;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
@@ -11,6 +12,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
+import javax.management.ObjectName;
+import javax.management.remote.JMXConnectorFactory;
+import javax.management.remote.JMXServiceURL;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -25,6 +29,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * `produce SERVERS TOPIC RECORDS RECORD-BYTES BATCH-BYTES CODEC SEED` appends records of text.
  * `transact SERVERS TOPIC PRODUCERS SECONDS` commits five records every 100 ms in each producer, and prints the number of commits.
  * `hold SERVERS TOPIC,TOPIC... TRANSACTION-SECONDS SECONDS` writes to each topic every second, in transactions that stay open so long.
+ * `requests PID` prints for each API how many requests a broker has served, and the milliseconds that its handlers have spent on them.
  */
 public class Clients {
     public static void main(String[] args) {
@@ -36,6 +41,8 @@ public class Clients {
                 digest(words[1], words[2], out);
             } else if (words[0].equals("transact")) {
                 out.println(transact(words[1], words[2], Integer.parseInt(words[3]), Integer.parseInt(words[4])));
+            } else if (words[0].equals("requests")) {
+                requests(words[1], out);
             } else if (words[0].equals("hold")) {
                 hold(words[1], words[2].split(","), Integer.parseInt(words[3]), Integer.parseInt(words[4]));
             } else {
@@ -44,6 +51,23 @@ public class Clients {
             }
             out.println();
         });
+    }
+
+    private static void requests(String pid, PrintStream out) {
+        try {
+            var broker = VirtualMachine.attach(pid);
+            var address = new JMXServiceURL(broker.startLocalManagementAgent());
+            broker.detach();
+            try (var connector = JMXConnectorFactory.connect(address)) {
+                var beans = connector.getMBeanServerConnection();
+                for (var name : beans.queryNames(new ObjectName("kafka.network:type=RequestMetrics,name=LocalTimeMs,request=*"), null)) {
+                    long count = (Long) beans.getAttribute(name, "Count");
+                    out.println(name.getKeyProperty("request") + " " + count + " " + count * (Double) beans.getAttribute(name, "Mean"));
+                }
+            }
+        } catch (Exception error) {
+            throw new IllegalStateException("cannot read the metrics of broker process " + pid, error);
+        }
     }
 
     private static int transact(String servers, String topic, int producers, int seconds) {

@@ -17,6 +17,7 @@ TOPIC = "bench"
 LOG4J = REPOSITORY / "tests/kafka/log4j.properties"
 BASE64 = string.ascii_letters + string.digits
 KAFKA_JVM = ["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35", "-XX:-UsePerfData",
+             "-Djava.rmi.server.hostname=127.0.0.1",
              f"-Dlog4j.configuration=file:{LOG4J}"]
 
 

@@ -81,6 +81,8 @@ class Pair:
         self.destination_servers = f"127.0.0.1:{destination_links[0].port}" if destination_links else self.destination.servers
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
         self.listener_port, self.http_port = free_ports(2)
+        # More lines for truemirror.toml.
+        self.more_lines = ""
         self.source.wait()
         self.destination.wait()
 
@@ -227,6 +229,7 @@ include = {json.dumps([topics] if isinstance(topics, str) else topics)}
 [mirror.append]
 acks = {'"all"' if options.acks == "all" else 1}
 {"back_off = false" if name == "full-speed" else ""}
+{self.more_lines}
 {Path(options.truemirror_config).read_text() if options.truemirror_config else ""}""")
         return config
 

@@ -4,15 +4,19 @@ import statistics
 import struct
 import time
 from argparse import Namespace
+from dataclasses import astuple, dataclass
 from pathlib import Path
+from subprocess import Popen
 
+from broker_load import LoadMeter
 from copies import Pair
 from groups import wait_for_commit
 from processes import (
     DEADLINE,
+    HERE,
     checked,
-    compile_seconds,
     cpu_seconds,
+    kill_all,
     memory_mib,
     say,
     wait_until,
@@ -25,6 +29,11 @@ WIDTH = 3
 TOPICS_AT_ONCE = 200
 # The calls of `status` in each turn of a copier.
 STATUS_CALLS = 7
+# The work of a start has ended after this time.
+SETTLE_SECONDS = 15
+# A switch waits until the source has been quiet for this time.
+QUIET_SECONDS = 3
+NO_MIRROR = "no mirror"
 HELD = {"cleanup.policy": "delete", "compression.type": "producer", "max.message.bytes": "1048588",
         "message.timestamp.after.max.ms": str(2**63 - 1), "message.timestamp.before.max.ms": str(2**63 - 1),
         "message.timestamp.type": "CreateTime", "retention.bytes": "-1", "retention.ms": "-1"}
@@ -67,87 +76,173 @@ def commit(client: Client, topics: list[str], offset: int) -> None:
         wait_until("a commit", DEADLINE, lambda body=request: client.call(8, 2, body).data.endswith(b"\0\0"), 0.1)
 
 
-def create_topics_and_groups(options: Namespace, pair: Pair) -> tuple[list[str], float]:
-    """Returns the topics, and the seconds in which the source has created them."""
-    client, topics = Client(pair.source.ports[0]), [f"team-{number}" for number in range(options.partitions // WIDTH)]
+def topic_names(partitions: int) -> list[str]:
+    return [f"team-{number}" for number in range(partitions // WIDTH)]
+
+
+def create_topics_and_groups(pair: Pair, topics: list[str]) -> tuple[float, float]:
+    """Returns the seconds in which the source has created the topics, and changed their configs."""
+    client = Client(pair.source.ports[0])
     created, restored = broker_alone(client, topics)
     say(f"a broker alone creates {len(topics)} topics in {created:.1f} s, and changes their configs in {restored:.1f} s")
     commit(client, topics, 0)
-    return topics, created
+    return created, restored
 
 
-def cpu(pair: Pair, pid: int) -> dict[str, float]:
-    compilers = sum(compile_seconds(broker.pid) for broker in pair.source.brokers + pair.destination.brokers)
-    return {"truemirror": cpu_seconds(pid), "source": pair.source.cpu(), "destination": pair.destination.cpu(),
-            "their compilers": compilers}
+def wait_for_groups(pair: Pair, topics: list[str]) -> None:
+    for group in range(len(topics) * 5 // 2):
+        wait_for_commit(pair.destination, topics[group * WIDTH % len(topics)], f"g{group}", -1)
 
 
-def idle_shares(pair: Pair, pid: int, seconds: int) -> dict[str, float]:
-    """Lets the work of a start end, and measures the share of a core that each part takes."""
-    time.sleep(seconds)
-    before = cpu(pair, pid)
-    time.sleep(seconds)
-    return {part: (used - before[part]) / seconds for part, used in cpu(pair, pid).items()}
-
-
-def in_percent(shares: dict[str, float]) -> str:
-    return ", ".join(f"{part} {share:.1%}" for part, share in shares.items())
-
-
-def timed_command(pair: Pair, name: str, command: str) -> tuple[list[str], float]:
+def timed_command(pair: Pair, name: str, *words: str) -> tuple[list[str], float]:
     """Returns the lines that a command prints, and its seconds. It must exit with 0."""
     begun = time.monotonic()
-    lines = checked([pair.programs[name], command, "--config", pair.directory / f"{pair.mirror}.toml"]).splitlines()
+    lines = checked([pair.programs[name], *words, "--config", pair.directory / f"{pair.mirror}.toml"]).splitlines()
     return lines, time.monotonic() - begun
 
 
-def idle_groups(options: Namespace, directory: Path) -> None:
-    """The copiers take turns in one mirror. Each is measured after a restart, so none of them has the work of the first start."""
-    pair = Pair(options, directory)
-    topics, _ = create_topics_and_groups(options, pair)
-    groups = len(topics) * 5 // 2
+@dataclass
+class IdleTurn:
+    """The CPU times are shares of a core."""
 
-    process, log = pair.start(options.only[0], "team-.*")
-    seconds_until(process, log, "mirroring", len(topics) * WIDTH)
-    for group in range(groups):
-        wait_for_commit(pair.destination, topics[group * WIDTH % len(topics)], f"g{group}", -1)
-    pair.stop(options.only[0], process)
+    copier: float = 0
+    source: float = 0
+    destination: float = 0
+    status_seconds: float = 0
 
-    say(f"{len(topics)} topics and {groups} groups are copied")
-    own_shares: dict[str, list[float]] = {name: [] for name in options.only}
-    status_seconds: dict[str, list[float]] = {name: [] for name in options.only}
-    for name in options.only * options.runs:
-        process, log = pair.start(name, "team-.*", pair.mirror)
+
+def measure_idle(pair: Pair, name: str, pid: int | None) -> IdleTurn:
+    def own_seconds() -> float:
+        return float(cpu_seconds(pid)) if pid else 0
+
+    time.sleep(SETTLE_SECONDS)
+    meters = LoadMeter(pair.source), LoadMeter(pair.destination)
+    own_before = own_seconds()
+    time.sleep(pair.options.seconds)
+    own_share = (own_seconds() - own_before) / pair.options.seconds
+    source, destination = (meter.end() for meter in meters)
+
+    say(f"{name}, of a core: copier {own_share:.1%}, source {source.share_of_core:.1%}, destination {destination.share_of_core:.1%}")
+    say(f"  source: {source.by_api()}\n  destination: {destination.by_api()}")
+    return IdleTurn(own_share, source.share_of_core, destination.share_of_core)
+
+
+def idle_turn(pair: Pair, name: str, topics: list[str]) -> IdleTurn:
+    """Restarts a copier that has copied everything before."""
+    if name == NO_MIRROR:
+        return measure_idle(pair, name, None)
+
+    process = start_copier(pair, name, topics)
+    turn = measure_idle(pair, name, process.pid)
+    if name != "mm2":
+        turn.status_seconds = statistics.median(timed_command(pair, name, "status")[1] for _ in range(STATUS_CALLS))
+    pair.stop(name, process)
+    return turn
+
+
+def start_copier(pair: Pair, name: str, topics: list[str]) -> Popen[bytes]:
+    """Returns when the copier has reached the end of the source. All versions of truemirror share one mirror."""
+    process: Popen[bytes]
+    if name != "mm2":
+        process, log = pair.start(name, "team-.*", "teams")
         seconds_until(process, log, "mirroring", len(topics) * WIDTH)
-        shares = idle_shares(pair, process.pid, options.seconds)
-        status = statistics.median(timed_command(pair, name, "status")[1] for _ in range(STATUS_CALLS))
+        return process
+
+    # After a restart the copies are complete already, so only the source's requests show that the tasks run.
+    meter = LoadMeter(pair.source)
+    process, _ = pair.start(name, "team-.*", "peer")
+    wait_until("the tasks of mm2", DEADLINE, lambda: meter.end().requests["OffsetFetch"] > 0, 1)
+    client = Client(pair.destination.ports[0])
+    for topic in topics:
+        wait_until(f"the copy of {topic}", DEADLINE, lambda copy=f"peer.{topic}": min(client.high_watermarks(copy, range(WIDTH)).values()) > 0, 0.5)
+    return process
+
+
+def idle_groups(options: Namespace, directory: Path) -> None:
+    """The copiers take turns. Each is measured after a restart, so none of them has the work of the first start."""
+    pair, topics = Pair(options, directory), topic_names(options.partitions)
+    pair.peer.more_lines = (HERE / "mm2-idle.properties").read_text()
+    create_topics_and_groups(pair, topics)
+
+    for name in {"truemirror", "mm2"} & set(options.only):
+        process = start_copier(pair, name, topics)
+        if name != "mm2":
+            wait_for_groups(pair, topics)
         pair.stop(name, process)
-        say(f"{name} is idle, of a core: {in_percent(shares)}; status takes {status:.2f} s")
-        own_shares[name].append(shares["truemirror"])
-        status_seconds[name].append(status)
 
-    if options.before:
-        say(f"truemirror / before: idle CPU time {ratio_to_before(own_shares):.2f}, status {ratio_to_before(status_seconds):.2f}")
+    turns: dict[str, list[IdleTurn]] = {name: [] for name in [NO_MIRROR, *options.only]}
+    for name in list(turns) * options.runs:
+        turns[name].append(idle_turn(pair, name, topics))
+
+    medians = {name: IdleTurn(*map(statistics.median, zip(*map(astuple, some), strict=True))) for name, some in turns.items()}
+    alone = medians.pop(NO_MIRROR)
+    say(f"medians of {options.runs} runs. Without a mirror, the source takes {alone.source:.1%} of a core, and the destination {alone.destination:.1%}")
+    for name, turn in medians.items():
+        status = f"; status takes {turn.status_seconds:.2f} s" if turn.status_seconds else ""
+        say(f"{name} takes {turn.copier:.1%}, and adds {turn.source - alone.source:.1%} to the source and "
+            f"{turn.destination - alone.destination:.1%} to the destination{status}")
+
+    ours = medians.pop("truemirror")
+    for name, other in medians.items():
+        added = (ours.source - alone.source) / (other.source - alone.source)
+        say(f"truemirror / {name}: CPU time added to the source {added:.2f}, own CPU time {ours.copier / other.copier:.2f}")
 
 
-def ratio_to_before(samples: dict[str, list[float]]) -> float:
-    return statistics.median(samples["truemirror"]) / statistics.median(samples["before"])
+@dataclass
+class Migration:
+    """The times are in seconds. Each ratio compares with the time that a broker needs alone."""
+
+    first_start: float
+    start_ratio: float
+    switch: float
+    switch_ratio: float
+    peak_mib: float
+
+    def __str__(self) -> str:
+        return (f"first start {self.first_start:.1f} s, {self.start_ratio:.2f} times the broker alone; switch {self.switch:.1f} s, "
+                f"without its wait for quiet {self.switch_ratio:.2f} times the broker alone; peak memory {self.peak_mib:.0f} MiB")
 
 
-def many_topics(options: Namespace, directory: Path) -> None:
+def migrate(options: Namespace, directory: Path, topics: list[str]) -> Migration:
+    """Mirrors and switches the topics between two new clusters."""
     pair, name = Pair(options, directory), options.only[0]
-    topics, created = create_topics_and_groups(options, pair)
-    process, log = pair.start(name, "team-.*")
+    created, restored = create_topics_and_groups(pair, topics)
 
-    before = cpu(pair, process.pid)
-    ours = seconds_until(process, log, "mirroring", len(topics) * WIDTH)
-    used = ", ".join(f"{part} {seconds - before[part]:.0f}" for part, seconds in cpu(pair, process.pid).items())
-    say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone; CPU s: {used}")
-    say(f"idle, of a core: {in_percent(idle_shares(pair, process.pid, options.seconds))}")
+    meter = LoadMeter(pair.destination)
+    process, log = pair.start(name, "team-.*")
+    first_start = seconds_until(process, log, "mirroring", len(topics) * WIDTH)
+    say(f"first start, destination: {meter.end().by_api()}")
+
+    wait_for_groups(pair, topics)
     for command in ("status", "check"):
         lines, seconds = timed_command(pair, name, command)
         say(f"{command}: {len(lines)} lines in {seconds:.1f} s")
+
     commit(Client(pair.source.ports[0]), topics, 1)
-    say(checked([pair.programs[name], "switch", "--all", "--yes", "--mirror", pair.mirror, "--server", f"127.0.0.1:{pair.listener_port}"]))
-    say(f"peak memory: {memory_mib(process.pid):.0f} MiB")
+    meters = LoadMeter(pair.source), LoadMeter(pair.destination)
+    lines, switch = timed_command(pair, name, "switch", "--all", "--yes")
+    say("\n".join(lines))
+    for meter in meters:
+        say(f"switch, {meter.cluster.name}: {meter.end().by_api()}")
+
+    migration = Migration(first_start, first_start / created, switch, (switch - QUIET_SECONDS) / restored, memory_mib(process.pid))
+    say(f"{len(topics)} topics: {migration}")
     pair.expect_equal("team-.*")
+    kill_all()
+    return migration
+
+
+def many_topics(options: Namespace, directory: Path) -> None:
+    """Each run also migrates a tenth of the topics and groups."""
+    sizes = options.partitions // 10, options.partitions
+    migrations: dict[int, list[Migration]] = {partitions: [] for partitions in sizes}
+    for number, partitions in enumerate(sizes * options.runs):
+        own_directory = directory / str(number)
+        own_directory.mkdir()
+        migrations[partitions].append(migrate(options, own_directory, topic_names(partitions)))
+
+    small, large = (Migration(*map(statistics.median, zip(*map(astuple, some), strict=True))) for some in migrations.values())
+    say(f"medians of {options.runs} runs:\n{sizes[0]} partitions: {small}\n{sizes[1]} partitions: {large}")
+    switch_ratio = (large.switch - QUIET_SECONDS) / (small.switch - QUIET_SECONDS)
+    say(f"ten times the topics: first start {large.first_start / small.first_start:.1f}, switch without its wait for quiet "
+        f"{switch_ratio:.1f}, peak memory {large.peak_mib / small.peak_mib:.1f}")
