@@ -711,7 +711,6 @@ impl Mirror {
             }
             Timer::Report => {
                 effects.wake_in(status::report_pause(partitions), timer);
-                retention::find_missed_deletions(partitions, now, cx, effects);
                 self.verifier.earn(partitions, cx);
                 self.reporter.report_memory(self.memory.held_bytes(), cx);
                 self.request_report(now);
@@ -781,6 +780,7 @@ impl Mirror {
     fn report(&mut self, now: Instant) {
         self.is_report_due = false;
         status::measure(&mut self.partitions, now, &self.cx);
+        retention::find_missed_deletions(&mut self.partitions, now, &self.cx, &mut self.effects);
         let limits = self.limits();
         self.reporter
             .report(&mut self.partitions, &limits, now, &self.cx);

@@ -29,9 +29,8 @@ use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 use crate::timed_cluster::TimedCluster;
 
-/// The maximum number of comparisons at the same time for one pair of leaders. Each comparison
-/// reads up to 1 MiB from both sides. The limit is for each pair, so that a slow broker does not
-/// delay the comparisons of others.
+/// The maximum number of comparisons at the same time for one pair of leaders. The limit is for
+/// each pair, so that a slow broker does not delay the comparisons of others.
 const AT_ONCE: usize = PARTITIONS_AT_ONCE;
 
 /// The comparison with an empty copy needs only the ends of both logs, and all partitions share the
