@@ -116,8 +116,10 @@ async fn records_of_later_versions_and_lone_tombstones_are_left_alone() {
     wait_in(&mut daemon, &topic, 0, "PAUSED").await;
     end(&mut daemon).await;
     let state = state_topic(&[&topic]);
+    // Types are numbered upwards, so the highest one stays unknown.
+    let later_type = i16::MAX;
     let later = TestRecord {
-        key: Some(vec![0, 99, 1, 2, 3]),
+        key: Some([&later_type.to_be_bytes()[..], &[1, 2, 3]].concat()),
         value: Some(vec![0, 0, 7]),
         ..TestRecord::default()
     };
@@ -145,7 +147,7 @@ async fn records_of_later_versions_and_lone_tombstones_are_left_alone() {
     // The state partitions are loaded side by side, and each says what it skips, once more if it is
     // loaded once more.
     poll_until("every state partition is loaded", async || {
-        let said = daemon.log_lines_with(&["WARN", "type 99"]);
+        let said = daemon.log_lines_with(&["WARN", &format!("type {later_type}")]);
         let says = |place: i32| {
             let place = format!("{state}-{place} ");
             said.iter().any(|line| line.contains(&place))
