@@ -11,6 +11,7 @@ use truemirror_domain::state_topic::unmirrored::{
 use truemirror_domain::types::TopicId;
 
 use super::scene::{Case, IDS, Scene, assert_cases, status};
+use crate::rules::kept_copies::kept_copy_findings;
 use crate::rules::unfenced::unfenced_findings;
 
 fn note(scene: &mut Scene, cause: UnmirroredCause, copy: KeptCopy) {
@@ -85,6 +86,27 @@ fn only_a_recreated_topic_that_waits_for_an_operator_is_a_blocker() {
         ),
     ];
     assert_cases(Scene::healthy, status, cases);
+}
+
+#[test]
+fn a_deleted_topic_may_be_recreated_while_the_source_is_unreachable() {
+    let cases: &[Case] = &[
+        (
+            "a reachable source",
+            |scene| delete(scene, KeptCopy::default()),
+            &["note no-longer-mirrored"],
+        ),
+        (
+            "an unreachable source",
+            |scene| {
+                delete(scene, KeptCopy::default());
+                scene.lose_source();
+            },
+            &["note may-be-recreated", "note no-longer-mirrored"],
+        ),
+        ("no deleted topic", Scene::lose_source, &[]),
+    ];
+    assert_cases(Scene::healthy, |facts, _| kept_copy_findings(facts), cases);
 }
 
 #[test]
