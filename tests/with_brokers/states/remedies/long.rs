@@ -21,7 +21,7 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_answer, on_fetch_answer, on_records_with};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::settings::Settings;
-use crate::support::status::wait_mirrored;
+use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{
     end, grow, produce, reconfigure, reload, restart, restart_without_source, stop_and_time,
     stop_with_control_record, trim,
@@ -132,8 +132,14 @@ async fn recreate_is_switched_on_and_its_obstacle_is_removed() {
 
     trim(case.source, &case.topic, 4).await;
     trim(case.destination, &case.topic, 6).await;
-    case.fails("is to be deleted and mirrored again").await;
-    case.fails("which cannot be done").await;
+    case.fails("the repair recreates the destination topic")
+        .await;
+    let words_in_json = [
+        "is to be deleted and mirrored again",
+        "which cannot be done",
+    ];
+    wait_failed(&mut case.daemon, &case.topic, 0, &words_in_json).await;
+    case.fails("but this needs an operator").await;
     case.set("mirror.fill.prefix_limit", 4).await;
     case.recovers().await;
 }
