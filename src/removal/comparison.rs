@@ -58,7 +58,7 @@ impl Subject<'_> {
         worst
     }
 
-    /// Those of `partitions` whose logs are not known to be equal.
+    /// The partitions that differ between source and destination, or that could not be compared.
     pub async fn unequal_partitions(&self, partitions: Vec<i32>) -> Vec<i32> {
         let comparisons = stream::iter(partitions).map(|index| async move {
             let verdict = self.compare_partition(index).await;
