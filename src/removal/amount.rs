@@ -168,10 +168,13 @@ mod tests {
             ("four offsets are left", 5, 9, 7, true),
         ];
         for (case, position, end, records, has_unread_offsets) in cases {
-            let mut tally = Tally::default();
-            tally.add_batch(3);
-            tally.add_unread(position..end);
-            let tally = tally.plus(Tally::default());
+            let mut partly_read = Tally::default();
+            partly_read.add_batch(1);
+            partly_read.add_unread(position..end);
+            let mut fully_read = Tally::default();
+            fully_read.add_batch(2);
+
+            let tally = partly_read.plus(fully_read);
 
             assert_eq!(tally.records, records, "{case}");
             assert_eq!(tally.has_unread_offsets, has_unread_offsets, "{case}");
