@@ -7,6 +7,7 @@ from argparse import Namespace
 from dataclasses import astuple, dataclass
 from pathlib import Path
 from subprocess import Popen
+from typing import TypeVar
 
 from broker_load import LoadMeter
 from copies import Pair
@@ -101,6 +102,14 @@ def timed_command(pair: Pair, name: str, *words: str) -> tuple[list[str], float]
     return lines, time.monotonic() - begun
 
 
+Run = TypeVar("Run", "IdleTurn", "Migration")
+
+
+def median_by_field(runs: list[Run]) -> Run:
+    fields = zip(*map(astuple, runs), strict=True)
+    return type(runs[0])(*map(statistics.median, fields))
+
+
 @dataclass
 class IdleTurn:
     """The CPU times are shares of a core."""
@@ -174,7 +183,7 @@ def idle_groups(options: Namespace, directory: Path) -> None:
     for name in list(turns) * options.runs:
         turns[name].append(idle_turn(pair, name, topics))
 
-    medians = {name: IdleTurn(*map(statistics.median, zip(*map(astuple, some), strict=True))) for name, some in turns.items()}
+    medians = {name: median_by_field(runs) for name, runs in turns.items()}
     alone = medians.pop(NO_MIRROR)
     say(f"medians of {options.runs} runs. Without a mirror, the source takes {alone.source:.1%} of a core, and the destination {alone.destination:.1%}")
     for name, turn in medians.items():
@@ -241,7 +250,7 @@ def many_topics(options: Namespace, directory: Path) -> None:
         own_directory.mkdir()
         migrations[partitions].append(migrate(options, own_directory, topic_names(partitions)))
 
-    small, large = (Migration(*map(statistics.median, zip(*map(astuple, some), strict=True))) for some in migrations.values())
+    small, large = (median_by_field(runs) for runs in migrations.values())
     say(f"medians of {options.runs} runs:\n{sizes[0]} partitions: {small}\n{sizes[1]} partitions: {large}")
     switch_ratio = (large.switch - QUIET_SECONDS) / (small.switch - QUIET_SECONDS)
     say(f"ten times the topics: first start {large.first_start / small.first_start:.1f}, switch without its wait for quiet "
