@@ -204,9 +204,10 @@ impl Progress {
             // that cannot end. A switch that gives up lifts the fence again.
             Event::Read { .. } if self.fence && !self.is_fenced => Task::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
+            // The baseline of the check stays: if no end has moved since, the source has been quiet
+            // for all of that time.
             Event::Allowed => {
                 self.step = SwitchStep::Quiet;
-                self.baseline = None;
                 if self.fence { Task::Fence } else { Task::Read }
             }
             Event::Fenced => {
@@ -447,6 +448,31 @@ mod tests {
                 Some(words) => assert!(gives_up(&task, words), "{task:?}"),
             }
         }
+    }
+
+    #[test]
+    fn the_time_of_the_check_counts_as_quiet_if_no_end_has_moved() {
+        for (at, end, task) in [
+            (2_999, 10, Task::ReadLater),
+            (3_000, 10, Task::CopyCommits),
+            (9_000, 11, Task::ReadLater),
+        ] {
+            let mut switch = progress(Check, false);
+            assert_eq!(read(&mut switch, 0, [10; 3]), Task::CheckRights);
+            assert_eq!(switch.on(Event::Allowed, ms(at)), Task::Read);
+            assert_eq!(read(&mut switch, at, [end; 3]), task, "{at} {end}");
+        }
+    }
+
+    #[test]
+    fn a_write_fence_must_settle_however_long_the_check_took() {
+        let mut switch = progress(Check, true);
+        assert_eq!(read(&mut switch, 0, [10; 3]), Task::CheckRights);
+        assert_eq!(switch.on(Event::Allowed, ms(9_000)), Task::Fence);
+        assert_eq!(switch.on(Event::Fenced, ms(9_000)), Task::Read);
+
+        assert_eq!(read(&mut switch, 9_000, [10; 3]), Task::ReadLater);
+        assert_eq!(read(&mut switch, 9_250, [10; 3]), Task::CopyCommits);
     }
 
     #[test]
