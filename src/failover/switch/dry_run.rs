@@ -1,6 +1,7 @@
 //! The dry run of a switch: its first step, the check, and a list of the active clients. Must not
 //! record a switch, fence or stop a topic.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ impl Switcher {
 
             let asked_at = begun.elapsed();
             let event = if task == Task::CheckRights {
-                self.check_rights(topics, options).await
+                self.check_rights(topics, options, ready(())).await
             } else {
                 match self.read_logs(topics, options).await {
                     Ok(logs) => Event::Read { asked_at, logs },

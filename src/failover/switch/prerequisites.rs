@@ -12,8 +12,14 @@ use crate::epochs::missing_right;
 
 impl Switcher {
     /// Checks the rights for the write fence, the elections, the final configs and the commits. For
-    /// the commits it runs an ordinary round of the group sync.
-    pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
+    /// the commits it runs an ordinary round of the group sync. `config_sync` can change the final
+    /// configs, so it ends before their validation.
+    pub(super) async fn check_rights(
+        &self,
+        topics: &[Arc<str>],
+        options: &SwitchOptions,
+        config_sync: impl Future<Output = ()>,
+    ) -> Event {
         if let Some(obstacle) = self.context().states.late_appender() {
             return Event::Obstacle(obstacle);
         }
@@ -30,14 +36,17 @@ impl Switcher {
             return Event::Obstacle(format!("--raise-epochs: {missing}"));
         }
 
-        if let Err(obstacle) = self.validate_final_configs(topics, options).await {
-            return obstacle;
-        }
+        let configs = async {
+            config_sync.await;
+            self.validate_final_configs(topics, options).await
+        };
+        let commits = async { Ok(self.copy_commits(topics).await) };
 
-        // A retriable error is no missing right. The copy of the last commits waits for it.
-        match self.copy_commits(topics).await {
-            Err(obstacle @ Event::Obstacle(_)) => obstacle,
-            Ok(()) | Err(_) => Event::Allowed,
+        // A retriable error of the commits is no missing right. The copy of the last commits waits
+        // for it.
+        match tokio::try_join!(configs, commits) {
+            Err(obstacle) | Ok(((), Err(obstacle @ Event::Obstacle(_)))) => obstacle,
+            Ok(_) => Event::Allowed,
         }
     }
 }

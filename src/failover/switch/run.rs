@@ -29,6 +29,9 @@ use super::states::Writability;
 /// The pause between two readings of ends or states.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
+/// The further pause between two readings of the states, unless the state topic changes.
+const UNCHANGED_PAUSE: Duration = Duration::from_millis(500);
+
 /// A new reason for a wait is recorded this long after the last record.
 const REASON_PAUSE: Duration = Duration::from_secs(2);
 
@@ -216,10 +219,13 @@ impl<'s> SwitchRun<'s> {
 
         // The last copy of configs comes before the fence, so that producers do not wait for it.
         let topic_set = topics.iter().cloned().collect();
-        switcher.configs.clone().last_round(&topic_set).await;
+        let config_sync = switcher.configs.clone().last_round(&topic_set);
 
-        self.losses = Some(Box::pin(switcher.losses(topics)).await);
-        let event = switcher.check_rights(topics, &self.switch.options).await;
+        let (losses, event) = tokio::join!(
+            Box::pin(switcher.losses(topics)),
+            Box::pin(switcher.check_rights(topics, &self.switch.options, config_sync))
+        );
+        self.losses = Some(losses);
         self.validated_at = Some(Instant::now());
         event
     }
@@ -400,6 +406,7 @@ impl<'s> SwitchRun<'s> {
 
     /// Has no time limit, because a stop cannot be given up. The record says what it waits for.
     async fn wait_until_writable(&mut self) -> Result<(), Interrupted> {
+        let mut changes = self.switcher.context().states.model().watch();
         loop {
             match self.writability() {
                 Writability::Writable => break,
@@ -411,7 +418,10 @@ impl<'s> SwitchRun<'s> {
                     return self.record(SwitchStep::GivingUp, Some(&reason)).await;
                 }
             }
+
+            // Each look reads the states of all partitions, which takes CPU time from the stop.
             sleep(POLL_PAUSE).await;
+            timeout(UNCHANGED_PAUSE, changes.changed()).await.ok();
         }
 
         let topics = &self.switch.topics;
