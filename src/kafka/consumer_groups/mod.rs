@@ -1,6 +1,7 @@
 //! Requests about the applications' groups: members, committed offsets and configs. Must not decide
 //! which groups are copied.
 
+pub mod commit_lanes;
 pub mod committed;
 pub mod configs;
 pub mod listing;

@@ -21,6 +21,7 @@ use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorRespon
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
+use crate::consumer_groups::commit_lanes::CommitLane;
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 pub use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
 use crate::consumer_groups::share_lanes::read_share_offsets;
@@ -508,6 +509,7 @@ fn coordinators_in(
 pub async fn commit_at(
     cluster: &Cluster,
     coordinator: BrokerId,
+    lane: CommitLane,
     group: &Arc<str>,
     kind: GroupKind,
     offsets: &BTreeMap<TopicPartition, Committed>,
@@ -517,7 +519,7 @@ pub async fn commit_at(
         return Ok(Vec::new());
     }
 
-    let connection = cluster.broker(coordinator, Lane::Groups).await?;
+    let connection = cluster.broker_on(coordinator, lane.0).await?;
     if kind == GroupKind::Share {
         return Ok(alter_share_offsets(&connection, group, offsets, timeout).await?);
     }

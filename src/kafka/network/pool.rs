@@ -68,6 +68,8 @@ pub(crate) enum PoolLane {
     ShareGroups,
     /// Requests about share groups that may take long.
     SlowShareGroups,
+    /// Further connections for a burst of offset commits.
+    Commits(usize),
     Overlap(OverlapLane),
 }
 

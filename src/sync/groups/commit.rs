@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use truemirror_domain::groups::GroupKind;
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::offsets::{commit_at, refuses_for_members};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -18,6 +19,7 @@ use crate::jobs::context::MirrorContext;
 pub(super) async fn commit(
     context: &MirrorContext,
     commits: OffsetsByGroup,
+    lanes: CommitLanes,
     at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     shares: &BTreeSet<Arc<str>>,
     ours: &mut OurOffsets,
@@ -28,8 +30,9 @@ pub(super) async fn commit(
         .filter_map(|(group, offsets)| {
             Some((at_destination.get(&group)?.coordinator, group, offsets))
         })
+        .zip(lanes.in_turn())
         .collect();
-    let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
+    let sent = stream::iter(commits).map(|((broker, group, offsets), lane)| async move {
         let kind = if shares.contains(&group) {
             GroupKind::Share
         } else {
@@ -38,6 +41,7 @@ pub(super) async fn commit(
         let responses = commit_at(
             &context.destination,
             broker,
+            lane,
             &group,
             kind,
             &offsets,

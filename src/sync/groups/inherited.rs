@@ -19,6 +19,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::{in_prose, quoted};
+use truemirror_kafka::consumer_groups::commit_lanes::CommitLane;
 use truemirror_kafka::consumer_groups::listing::GroupListing;
 use truemirror_kafka::consumer_groups::offsets::{
     Committed, GroupCallError, Logs, commit_at, is_retriable_group_error, logs, refuses_for_members,
@@ -419,6 +420,7 @@ async fn move_back(
         let responses = commit_at(
             &context.destination,
             group.coordinator,
+            CommitLane::SHARED,
             &rewind.group,
             group.kind,
             &rewind.commits,

@@ -9,6 +9,7 @@ use truemirror_coordinator::Unavailable;
 use truemirror_domain::groups::goes_to_start;
 use truemirror_domain::state_topic::group_records::{GroupRecords, all_commits};
 use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::committed::Committed;
 use truemirror_kafka::consumer_groups::offsets::logs;
 
@@ -111,6 +112,7 @@ pub(super) async fn repair(
     commit(
         context,
         commits,
+        CommitLanes::SHARED,
         &at_destination,
         shares,
         &mut forgotten,

@@ -19,6 +19,7 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::listing::{groups_with_members, read_all_groups};
 use truemirror_kafka::consumer_groups::offsets::{Committed, logs};
 
@@ -376,6 +377,7 @@ impl LateGroups<'_> {
         commit(
             context,
             commits,
+            CommitLanes::SHARED,
             &self.on_new,
             &self.shares,
             &mut OurOffsets::new(),

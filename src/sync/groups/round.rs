@@ -16,6 +16,7 @@ use truemirror_domain::state_topic::group_records::{
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::listing::GroupListing;
 
 use super::carry::Carrier;
@@ -328,9 +329,16 @@ impl OffsetCopy {
         self.record_intentions(&commits, &at_destination, records)
             .await?;
         self.retain_in_scope(&mut commits, scope, copies);
+
+        // Any other round can be cut short, and the reads that follow must see its commits.
+        let lanes = match scope {
+            Scope::Switching(_) => CommitLanes::for_burst(commits.len()),
+            Scope::All | Scope::Busy(_) | Scope::Stopped(_) => CommitLanes::SHARED,
+        };
         commit(
             &self.context,
             commits,
+            lanes,
             &at_destination,
             &self.shares,
             &mut self.ours,

@@ -22,6 +22,7 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::offsets::{BrokerGroups, GroupCallError, Logs};
 
 use self::originals::{LogsByCopy, Originals};
@@ -205,6 +206,7 @@ impl Carrier {
         commit(
             context,
             commits,
+            CommitLanes::SHARED,
             &at_destination,
             shares,
             &mut untracked,

@@ -1,0 +1,58 @@
+//! Spreads many offset commits over several connections to their coordinator. A broker reads the
+//! next request of a connection only after it has replicated the previous commit.
+
+use crate::cluster::Lane;
+use crate::network::pool::PoolLane;
+
+/// So many commits are worth the login of another connection.
+const COMMITS_PER_CONNECTION: usize = 100;
+
+const MOST_CONNECTIONS: usize = 8;
+
+/// The connections to each coordinator that a set of commits uses.
+#[derive(Clone, Copy, Debug)]
+pub struct CommitLanes(usize);
+
+/// The connection of one commit.
+#[derive(Clone, Copy, Debug)]
+pub struct CommitLane(pub(super) PoolLane);
+
+impl CommitLane {
+    /// The connection that also reads offsets. A later read sees the commit, even if nobody has
+    /// waited for its response.
+    pub const SHARED: Self = Self(PoolLane::Named(Lane::Groups));
+}
+
+impl CommitLanes {
+    /// Only [`CommitLane::SHARED`].
+    pub const SHARED: Self = Self(1);
+
+    /// For a caller that waits for all responses before it reads the offsets again.
+    pub fn for_burst(commits: usize) -> Self {
+        Self((commits / COMMITS_PER_CONNECTION).clamp(1, MOST_CONNECTIONS))
+    }
+
+    /// The lanes in turn, without end.
+    pub fn in_turn(self) -> impl Iterator<Item = CommitLane> {
+        let further = (1..self.0).map(|number| CommitLane(PoolLane::Commits(number)));
+        std::iter::once(CommitLane::SHARED).chain(further).cycle()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn only_hundreds_of_commits_get_further_connections() {
+        for (commits, connections) in [(1, 1), (199, 1), (200, 2), (5_000, 8)] {
+            let lanes = CommitLanes::for_burst(commits).in_turn().take(commits);
+            let used: HashSet<_> = lanes.map(|lane| lane.0).collect();
+
+            assert_eq!(used.len(), connections, "{commits} commits");
+            assert!(used.contains(&CommitLane::SHARED.0));
+        }
+    }
+}
