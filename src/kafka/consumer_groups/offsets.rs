@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -39,6 +40,13 @@ const GROUP: i8 = 0;
 /// The first version of FindCoordinator, and of OffsetFetch, that asks for several groups at once.
 const FIRST_BATCHED_FIND_COORDINATOR: i16 = 4;
 const FIRST_BATCHED_OFFSET_FETCH: i16 = 8;
+
+/// The most keys in one FindCoordinator request. The response has only a broker for each key.
+const COORDINATORS_AT_ONCE: usize = 1_000;
+
+/// So many batched OffsetFetch requests are in flight, so that thousands of groups do not take a
+/// round trip for each batch.
+const BATCHES_IN_FLIGHT: usize = 4;
 
 /// Why a request about groups has no usable response.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -188,13 +196,11 @@ async fn read_consumer_groups(
     // Only a request for stable offsets shows open commits. It hides the finished commits of their
     // partitions.
     let mut unstable = Vec::new();
-    for names in consumers.chunks(GROUPS_AT_ONCE) {
-        let response = fetch_committed(connection, names, OpenCommits::Refuse, timeout).await?;
-        for (group, offsets) in response {
-            match offsets {
-                Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
-                offsets => groups.offsets.push((group, offsets)),
-            }
+    let responses = fetch_committed(connection, &consumers, OpenCommits::Refuse, timeout).await?;
+    for (group, offsets) in responses {
+        match offsets {
+            Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
+            offsets => groups.offsets.push((group, offsets)),
         }
     }
 
@@ -217,10 +223,7 @@ pub async fn read_offsets(
     shares: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let mut offsets = Vec::with_capacity(consumers.len().saturating_add(shares.len()));
-    for names in consumers.chunks(GROUPS_AT_ONCE) {
-        offsets.extend(fetch_offsets(connection, names, timeout).await?);
-    }
+    let mut offsets = fetch_offsets(connection, consumers, timeout).await?;
     offsets.extend(fetch_share_offsets(connection, shares, timeout).await?);
     Ok(offsets)
 }
@@ -308,15 +311,34 @@ async fn fetch_committed(
     open_commits: OpenCommits,
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let version = connection.version_of::<OffsetFetchRequest>()?;
-    if version >= FIRST_BATCHED_OFFSET_FETCH {
-        return fetch_batched(connection, groups, open_commits, timeout).await;
+    if groups.is_empty() {
+        return Ok(Vec::new());
     }
 
-    let calls = groups
-        .iter()
-        .map(|group| fetch_single(connection, group, open_commits, timeout));
-    join_all(calls).await.into_iter().collect()
+    let version = connection.version_of::<OffsetFetchRequest>()?;
+    let mut offsets = Vec::with_capacity(groups.len());
+    if version >= FIRST_BATCHED_OFFSET_FETCH {
+        let mut calls = Vec::new();
+        for groups in groups.chunks(GROUPS_AT_ONCE) {
+            calls.push(fetch_batched(connection, groups, open_commits, timeout));
+        }
+
+        let mut responses = stream::iter(calls).buffered(BATCHES_IN_FLIGHT);
+        while let Some(response) = responses.try_next().await? {
+            offsets.extend(response);
+        }
+        return Ok(offsets);
+    }
+
+    for groups in groups.chunks(GROUPS_AT_ONCE) {
+        let calls = groups
+            .iter()
+            .map(|group| fetch_single(connection, group, open_commits, timeout));
+        for response in join_all(calls).await {
+            offsets.push(response?);
+        }
+    }
+    Ok(offsets)
 }
 
 /// OffsetFetch in the version for one group.
@@ -452,7 +474,7 @@ pub(crate) async fn coordinators_of_type(
     let version = connection.version_of::<FindCoordinatorRequest>();
     let at_once = match version.map_err(RequestError::from)? {
         ..FIRST_BATCHED_FIND_COORDINATOR => 1,
-        _ => GROUPS_AT_ONCE,
+        _ => COORDINATORS_AT_ONCE,
     };
 
     let calls = keys.chunks(at_once).map(async |keys| {
