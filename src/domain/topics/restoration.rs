@@ -169,6 +169,12 @@ impl Restoration {
         })
     }
 
+    /// True if the broker has processed the changes, even if some of them have had no effect.
+    pub fn has_arrived(&self, effective: &Values, rejections: &Rejections) -> bool {
+        let has_changed = |key: &Arc<str>| effective.get(key) != self.current().get(key);
+        self.changes.keys().any(has_changed) || self.is_applied(effective, rejections)
+    }
+
     /// The `effective` values that are not the intended ones, or that delete more than the
     /// source's.
     pub fn mismatches(&self, effective: &Values, rejections: &Rejections) -> Vec<ConfigMismatch> {
@@ -263,6 +269,20 @@ mod tests {
         ] {
             let plan = plan(Some(values("delete", WEEK)), destination, "");
             assert_eq!(plan.changes[RETENTION_MS].as_deref(), set, "{plan:?}");
+        }
+    }
+
+    #[test]
+    fn changes_have_arrived_once_the_broker_shows_one_of_them() {
+        let source = values("compact", WEEK);
+        let plan = plan(Some(source), mirrored("compact,delete", DAY), "");
+        for (effective, has_arrived) in [
+            (values("compact,delete", "-1"), false),
+            (values("compact,delete", DAY), true),
+            (values("compact", WEEK), true),
+        ] {
+            let result = plan.has_arrived(&effective, &Rejections::new());
+            assert_eq!(result, has_arrived, "{effective:?}");
         }
     }
 

@@ -30,6 +30,13 @@ const ALTER_API: &str = "IncrementalAlterConfigs";
 /// How long a broker may take to report a change that the controller has accepted.
 const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 
+/// A broker applies changes much more slowly than the controller accepts them. It gets this much
+/// more time for each topic.
+const PROPAGATION_TIME_PER_TOPIC: Duration = Duration::from_millis(20);
+
+/// So many topics show whether a broker has caught up with the changes of all topics.
+const WATCHED_TOPICS: usize = 10;
+
 /// Applications wait for the end of a stop, so the first pauses are short.
 const READ_BACK_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(10),
@@ -223,6 +230,7 @@ impl FinalChanges {
         plans: &Restorations,
         outcomes: &Outcomes,
     ) -> Result<Mismatches, RequestError> {
+        self.wait_for_broker(plans, outcomes).await?;
         let mismatches = self.read_back(plans, outcomes).await?;
 
         let corrections = mismatches.iter().filter_map(|(topic, mismatches)| {
@@ -240,6 +248,37 @@ impl FinalChanges {
         self.read_back(plans, outcomes).await
     }
 
+    /// Waits until the broker shows the changes of one of the last topics. It applies changes in
+    /// their order, and polling all topics would slow it down.
+    async fn wait_for_broker(
+        &self,
+        plans: &Restorations,
+        outcomes: &Outcomes,
+    ) -> Result<(), RequestError> {
+        let changed = changed_topics(plans, outcomes);
+        if changed.len() <= WATCHED_TOPICS {
+            return Ok(());
+        }
+
+        let keys = changed_keys(plans);
+        let last = Vec::from_iter(changed.keys().rev().take(WATCHED_TOPICS).cloned());
+        let shows_change = |(topic, configs): (&Arc<str>, &Configs)| {
+            let change = changed.get(topic);
+            change
+                .is_some_and(|(plan, rejections)| plan.has_arrived(&effective(configs), rejections))
+        };
+
+        let topics = u32::try_from(changed.len()).unwrap_or(u32::MAX);
+        let limit = PROPAGATION_TIME_PER_TOPIC.saturating_mul(topics);
+        let mut polls = Polls::new(READ_BACK_PAUSES, limit);
+        loop {
+            let described = self.describe(&last, &keys).await?;
+            if described.iter().any(shows_change) || !polls.next().await {
+                return Ok(());
+            }
+        }
+    }
+
     /// Reads the effective values of the changed topics, and compares them with the intended ones.
     /// Leaves out a topic that the broker does not describe.
     async fn read_back(
@@ -247,20 +286,8 @@ impl FinalChanges {
         plans: &Restorations,
         outcomes: &Outcomes,
     ) -> Result<Mismatches, RequestError> {
-        let keys = plans
-            .values()
-            .flat_map(Restoration::changes)
-            .map(|(key, _)| key)
-            .collect();
-        let mut unconfirmed: BTreeMap<_, _> = outcomes
-            .iter()
-            .filter_map(|(topic, outcome)| {
-                Some((
-                    Arc::clone(topic),
-                    (plans.get(topic)?, outcome.as_ref().ok()?),
-                ))
-            })
-            .collect();
+        let keys = changed_keys(plans);
+        let mut unconfirmed = changed_topics(plans, outcomes);
 
         let mut mismatches = BTreeMap::new();
         let mut polls = Polls::new(READ_BACK_PAUSES, PROPAGATION_TIME);
@@ -304,6 +331,23 @@ impl FinalChanges {
         }
         Ok(described)
     }
+}
+
+/// The topics whose changes the controller has answered, each with its plan and its rejected values.
+fn changed_topics<'p>(
+    plans: &'p Restorations,
+    outcomes: &'p Outcomes,
+) -> BTreeMap<Arc<str>, (&'p Restoration, &'p Rejections)> {
+    let changed = outcomes.iter().filter_map(|(topic, outcome)| {
+        let change = (plans.get(topic)?, outcome.as_ref().ok()?);
+        Some((Arc::clone(topic), change))
+    });
+    changed.collect()
+}
+
+fn changed_keys(plans: &Restorations) -> BTreeSet<Arc<str>> {
+    let changes = plans.values().flat_map(Restoration::changes);
+    changes.map(|(key, _)| key).collect()
 }
 
 /// The changes that set the intended values of overrides whose removal was accepted without effect.
