@@ -95,7 +95,7 @@ pub(super) async fn create(
     // The configs are those of the mirrored topic only if the source still has this topic.
     let original = at_source(context, topic, source_topic_id).await?;
 
-    let connection = context.destination.controller().await?;
+    let connection = context.requests.controller(&context.destination).await?;
     let original_factor = replication_factor_of(&original);
     let replicas = replicas(context, &connection, topic, original_factor).await?;
 
@@ -203,7 +203,7 @@ pub(super) async fn create_from_record(
         .iter()
         .filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
         .collect();
-    let connection = context.destination.controller().await?;
+    let connection = context.requests.controller(&context.destination).await?;
     let unknown_original = 0;
     let replicas = replicas(context, &connection, topic, unknown_original).await?;
     let mut new = NewTopic {
@@ -314,7 +314,7 @@ async fn create_closest(
 
 async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepError> {
     let factor = context.settings.replication_factor;
-    let connection = context.destination.controller().await?;
+    let connection = context.requests.controller(&context.destination).await?;
     match create_partitions(&connection, topic, to, context.request_timeout).await {
         Ok(()) => {
             info!(

@@ -386,7 +386,7 @@ impl TopicReconciler {
     /// Starts the queued steps for which there is room.
     fn start_steps(&mut self) {
         let context = &self.context;
-        while let Some((name, work)) = self.steps.pop() {
+        for (name, work) in self.steps.pop_steps() {
             if let Some(topic) = self.topics.get_mut(&name) {
                 topic.on(TopicEvent::StepStarted(&work), context, &mut self.effects);
             }

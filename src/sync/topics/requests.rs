@@ -30,6 +30,7 @@ type Names<R> = RequestBatches<Arc<str>, Result<R, StepError>>;
 #[derive(Default)]
 pub(super) struct Requests {
     metadata: Names<Arc<Metadata>>,
+    controllers: RequestBatches<(), Result<Connection, StepError>>,
     configs: Names<ByTopic<Result<Configs, Refusal>>>,
     ends: Names<ByTopic<OffsetsByPartition>>,
     creations: RequestBatches<NewTopic, Outcomes>,
@@ -52,6 +53,14 @@ impl Requests {
 
         let batch = self.metadata.join(&side, Arc::clone(topic), 1, send);
         Result::clone(&*batch.await)
+    }
+
+    /// See [`Cluster::controller`], which sends a Metadata request.
+    pub(super) async fn controller(&self, cluster: &Cluster) -> Result<Connection, StepError> {
+        let side = cluster.side().to_string();
+        let cluster = cluster.clone();
+        let send = async move |_| Ok(cluster.controller().await?);
+        Result::clone(&*self.controllers.join(&side, (), 1, send).await)
     }
 
     /// The configs in force at this broker.

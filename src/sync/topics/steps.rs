@@ -19,9 +19,13 @@ use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
 
-/// Holds of different topics that run at the same time, and as many creations and other steps. They
-/// share their requests.
+/// Holds of different topics that run at the same time, and as many other steps. They share their
+/// requests.
 const AT_ONCE: usize = 100;
+
+/// Creations and widenings that run at the same time. After a rejection each sends its own requests,
+/// and a connection takes 256.
+const MUTATED_AT_ONCE: usize = 200;
 
 /// A recreation reads logs, so it starts only while fewer steps run.
 const RECREATED_AT_ONCE: usize = 8;
@@ -30,6 +34,34 @@ const RECREATED_AT_ONCE: usize = 8;
 /// are large. The queue of a state partition must have room for a decision of each.
 const RESTORED_TOGETHER: usize = 2_500;
 
+/// Steps that start in sets, each time half of their places are free. The steps of a set then share
+/// every request. If each step started as soon as a place was free, they would drift apart, and
+/// most requests would have a single topic.
+struct Sets<const PLACES: usize> {
+    waiting: VecDeque<(Arc<str>, TopicWork)>,
+    running: usize,
+}
+
+impl<const PLACES: usize> Default for Sets<PLACES> {
+    fn default() -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            running: 0,
+        }
+    }
+}
+
+impl<const PLACES: usize> Sets<PLACES> {
+    fn pop_set(&mut self) -> Vec<(Arc<str>, TopicWork)> {
+        if self.running > PLACES / 2 {
+            return Vec::new();
+        }
+        let count = self.waiting.len().min(PLACES - self.running);
+        self.running += count;
+        self.waiting.drain(..count).collect()
+    }
+}
+
 /// The steps that wait, and the number of steps that run.
 #[derive(Default)]
 pub(super) struct StepQueue {
@@ -37,12 +69,10 @@ pub(super) struct StepQueue {
     running: usize,
     /// A mutation quota can hold up creations and widenings for minutes, so they take no place of
     /// another step.
-    mutations: VecDeque<(Arc<str>, TopicWork)>,
-    mutating: usize,
+    mutations: Sets<MUTATED_AT_ONCE>,
     /// Mirroring starts as soon as a topic has its config overrides, so this step does not wait
     /// until all other topics are created.
-    holds: VecDeque<Arc<str>>,
-    holding: usize,
+    holds: Sets<AT_ONCE>,
     /// Clients wait for these steps, so they have a queue of their own.
     restores: VecDeque<Arc<str>>,
     restoring: usize,
@@ -52,9 +82,9 @@ impl StepQueue {
     pub(super) fn push(&mut self, topic: Arc<str>, work: TopicWork) {
         match work {
             TopicWork::Restore => self.restores.push_back(topic),
-            TopicWork::Hold => self.holds.push_back(topic),
+            TopicWork::Hold => self.holds.waiting.push_back((topic, work)),
             TopicWork::Prepare { ref step, .. } if is_mutation(step) => {
-                self.mutations.push_back((topic, work));
+                self.mutations.waiting.push_back((topic, work));
             }
             work => self.waiting.push_back((topic, work)),
         }
@@ -62,27 +92,22 @@ impl StepQueue {
 
     /// True if topics wait to be prepared or recreated.
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty() || !self.mutations.is_empty()
+        !self.waiting.is_empty() || !self.mutations.waiting.is_empty()
     }
 
-    /// The next step, if it may start now.
-    pub(super) fn pop(&mut self) -> Option<(Arc<str>, TopicWork)> {
-        if let Some(topic) = self.holds.pop_front_if(|_| self.holding < AT_ONCE) {
-            self.holding = self.holding.saturating_add(1);
-            return Some((topic, TopicWork::Hold));
-        }
+    /// The steps that may start now, other than restores.
+    pub(super) fn pop_steps(&mut self) -> Vec<(Arc<str>, TopicWork)> {
+        let mut steps = self.holds.pop_set();
+        steps.extend(self.mutations.pop_set());
 
-        if let Some(next) = self.mutations.pop_front_if(|_| self.mutating < AT_ONCE) {
-            self.mutating = self.mutating.saturating_add(1);
-            return Some(next);
-        }
-
-        let next = self.waiting.pop_front_if(|(_, work)| match work {
+        while let Some(next) = self.waiting.pop_front_if(|(_, work)| match work {
             TopicWork::Recreate => self.running < RECREATED_AT_ONCE,
             _ => self.running < AT_ONCE,
-        })?;
-        self.running = self.running.saturating_add(1);
-        Some(next)
+        }) {
+            self.running = self.running.saturating_add(1);
+            steps.push(next);
+        }
+        steps
     }
 
     /// The stopped topics whose restore may start now.
@@ -98,10 +123,10 @@ impl StepQueue {
     pub(super) fn ended(&mut self, result: &StepResult) {
         let count = match result {
             StepResult::Restored(_) => &mut self.restoring,
-            StepResult::Held(_) => &mut self.holding,
+            StepResult::Held(_) => &mut self.holds.running,
             StepResult::Prepared {
                 is_mutation: true, ..
-            } => &mut self.mutating,
+            } => &mut self.mutations.running,
             StepResult::Prepared { .. } | StepResult::Recreated(_) => &mut self.running,
         };
         *count = count.saturating_sub(1);
@@ -189,4 +214,24 @@ pub(super) fn start(
         };
         Event::StepEnded(topic, result)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_set_starts_when_half_of_the_places_are_free() {
+        for (running, waiting, started) in [(0, 9, 4), (3, 9, 0), (2, 9, 2), (2, 1, 1), (0, 0, 0)] {
+            let mut sets = Sets::<4> {
+                waiting: (0..waiting)
+                    .map(|_| ("t".into(), TopicWork::Hold))
+                    .collect(),
+                running,
+            };
+
+            assert_eq!(sets.pop_set().len(), started, "{running} {waiting}");
+            assert_eq!(sets.running, running + started);
+        }
+    }
 }

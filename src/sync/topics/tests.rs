@@ -273,14 +273,17 @@ fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
     for number in 0..250 {
         steps.push(format!("new-{number}").into(), create());
     }
-    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
+    assert_eq!(steps.pop_steps().len(), 200);
     for number in 0..101 {
         steps.push(format!("created-{number}").into(), TopicWork::Hold);
     }
-    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
-    steps.ended(&StepResult::Held(Err(StepError::Waiting("later".into()))));
-    assert!(matches!(steps.pop(), Some((_, TopicWork::Hold))));
-    assert!(steps.pop().is_none());
+    assert_eq!(steps.pop_steps().len(), 100);
+
+    for _ in 0..50 {
+        assert!(steps.pop_steps().is_empty());
+        steps.ended(&StepResult::Held(Err(StepError::Waiting("later".into()))));
+    }
+    assert!(matches!(steps.pop_steps()[..], [(_, TopicWork::Hold)]));
 }
 
 #[test]
@@ -293,19 +296,24 @@ fn creations_that_a_quota_holds_up_take_no_place_of_another_step() {
     for number in 0..250 {
         steps.push(format!("new-{number}").into(), prepare(TopicAction::Create));
     }
-    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
+    assert_eq!(steps.pop_steps().len(), 200);
 
     steps.push("differs".into(), TopicWork::Recreate);
     steps.push("exists".into(), prepare(TopicAction::Nothing));
-    let started = std::iter::from_fn(|| steps.pop()).map(|(topic, _)| topic.to_string());
+    let started = steps
+        .pop_steps()
+        .into_iter()
+        .map(|(topic, _)| topic.to_string());
     assert_eq!(started.collect::<Vec<_>>(), ["differs", "exists"]);
 
-    steps.ended(&StepResult::Prepared {
-        partitions: 1,
-        is_mutation: true,
-        result: Err(StepError::Waiting("later".into())),
-    });
-    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 1);
+    for _ in 0..100 {
+        steps.ended(&StepResult::Prepared {
+            partitions: 1,
+            is_mutation: true,
+            result: Err(StepError::Waiting("later".into())),
+        });
+    }
+    assert_eq!(steps.pop_steps().len(), 50);
 }
 
 #[tokio::test(start_paused = true)]
