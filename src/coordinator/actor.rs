@@ -1,5 +1,9 @@
-//! The coordinator of one state partition: decide, append, apply, answer. Must not know its
-//! callers, nor choose its partition.
+//! The task that coordinates one partition of the state topic (`__mirror_state`).
+//!
+//! It loads the partition, announces itself there with a coordinator record, and then serves
+//! requests in a fixed order: decide on a draft of the state, append the resulting records, apply
+//! them, respond. It may decide only while this process holds its lease, which heartbeats to
+//! truemirror's own Kafka group renew. `Coordinators` chooses which partitions get an actor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +43,7 @@ const FAILURES_BEFORE_WARNING: u32 = 8;
 /// catches up in this time.
 const DEPOSED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Pause between two checks of a lease that has ended.
+/// How often the actor rechecks an expired lease.
 const LEASE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
@@ -61,7 +65,7 @@ pub(super) struct Actor {
     pub(super) index: i32,
     pub(super) identity: ProcessIdentity,
     pub(super) log: StateLog,
-    /// Keeps the states of an earlier, deleted state topic, from which a new log is restored.
+    /// Remembers the states of a deleted state topic, so that they can be restored to a new one.
     pub(super) model: ReadModel,
     pub(super) decisions: mpsc::Receiver<Decision>,
     pub(super) wall_clock_ms: fn() -> i64,
@@ -250,7 +254,8 @@ impl Actor {
         self.append_failover_times(shard, failover_times).await
     }
 
-    /// This follows the records of the failover, so that a failure here cannot prevent it.
+    /// Records the broker's time of a failover. This is appended after the records of the failover
+    /// itself, so that an error here cannot prevent the failover.
     async fn append_failover_times(
         &mut self,
         shard: &mut Shard,
@@ -313,7 +318,7 @@ async fn load(
     }
 }
 
-/// Drops decisions for the time of `pause`.
+/// Drops all incoming decisions until `pause` has elapsed.
 async fn refuse(decisions: &mut mpsc::Receiver<Decision>, pause: Duration) {
     let until = Instant::now() + pause;
     loop {

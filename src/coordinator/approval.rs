@@ -1,5 +1,6 @@
-//! Finds out whether the repairs of a one-way mirror need approval, and reads the log ends that an
-//! approval covers. Must not give one.
+//! Tells whether a one-way mirror needs an operator's approval to repair a topic, that is, to
+//! remove records that exist only on the destination. Also reads the log end offsets up to which an
+//! approval is valid. The approval itself is granted elsewhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::earlier::Earlier;
 use super::handle::Handle;
 use super::model::ReadModel;
 
-/// A command waits for the log ends.
+/// Kept short, because an operator's command is waiting for the result.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ReadModel {
@@ -34,8 +35,9 @@ impl ReadModel {
         by_topic
     }
 
-    /// True if a switch or a failover has moved applications to the destination. A topic that was
-    /// stopped only because the mirror no longer selects it has neither a note nor a watch.
+    /// True if a switch or a failover has moved applications to the destination. This excludes
+    /// topics that were stopped only because the mirror no longer selects them: they have neither a
+    /// note nor a `source_watch`.
     #[doc(hidden)]
     pub fn has_moved_topics(&self, mirror: &Arc<str>) -> bool {
         let watched =
@@ -65,7 +67,8 @@ impl Earlier<'_> {
             })
         });
 
-        // A start records its topics, and shows only their records to the operator.
+        // A start command records the topics that it covers, and shows the operator only the
+        // records that those topics would lose.
         let taken_back = self.here.note(&NoteKind::TakenBack.of_mirror(self.mirror));
         let was_never_shown = taken_back.is_some() && self.here.topic(self.mirror, topic).is_none();
 
@@ -74,8 +77,8 @@ impl Earlier<'_> {
 }
 
 impl Handle {
-    /// The log ends of these topics on the destination, with the records that no follower has yet.
-    /// Leaves out a topic unless all of its leaders respond in time.
+    /// The log end offsets of these topics on the destination, including records that are not yet
+    /// replicated. A topic is omitted unless all of its leaders respond in time.
     #[doc(hidden)]
     pub async fn read_log_ends(&self, topics: &[Arc<str>]) -> BTreeMap<Arc<str>, LogOffsets> {
         let Some(place) = self.place.as_ref().filter(|_| !topics.is_empty()) else {

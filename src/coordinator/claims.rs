@@ -1,5 +1,6 @@
-//! Reads which ACLs, quotas and configs of groups the other mirrors of a destination want. Must not
-//! choose changes: `domain::claims` does.
+//! Reads from the state topic which ACLs, quotas and group configs the other mirrors to the same
+//! destination have synced. These are their *claims*: a mirror must not undo what another one still
+//! needs. `domain::claims` decides what to change.
 
 use std::sync::Arc;
 

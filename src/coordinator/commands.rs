@@ -1,4 +1,7 @@
-//! Reads the records of a pair's commands from the read model. Must not compare them.
+//! Looks up the command records of a mirror pair in the in-memory copy of the state topic.
+//!
+//! Each site records its own last command, such as a switch or a failover, and the last one that it
+//! has accepted from the other site. The failback planner compares them to find the active cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use super::model::ReadModel;
 
 impl ReadModel {
-    /// The records of a mirror that has a pair.
+    /// The command records of a mirror that belongs to a pair.
     #[doc(hidden)]
     pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
         let commands = self.with_mirror_shard(mirror, |shard| {
@@ -24,7 +27,8 @@ impl ReadModel {
         commands.unwrap_or_default()
     }
 
-    /// The record of a copy whose configs were held in its present turn.
+    /// The record of a topic, provided that the mirror has applied its config overrides since it
+    /// last started mirroring the topic.
     #[doc(hidden)]
     pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = Scope::Topic(Arc::clone(topic)).of(mirror);

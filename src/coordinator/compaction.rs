@@ -1,5 +1,6 @@
-//! Reads the notes about the [compaction](truemirror_domain::records::compaction) of a topic from
-//! the state topics of both clusters. Must not interpret their offsets.
+//! Collects the [compaction](truemirror_domain::records::compaction) notes of a topic from the
+//! state topics of both clusters. These state records say in which offset ranges log compaction may
+//! have removed records, so that a comparison of the two logs can tolerate the holes.
 
 use std::sync::Arc;
 
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_notes_of_all_mirrors_at_both_clusters_count_if_they_name_one_of_the_topics() {
+    fn collects_the_notes_about_either_topic_id_from_all_mirrors_on_both_clusters() {
         let ids = |source, destination| BySide {
             source,
             destination,

@@ -1,4 +1,6 @@
-//! Reads the records about the configs of mirrored and moved topics. Must not write.
+//! Looks up what the state topic has recorded about topic configs: the source's retention, the
+//! values to restore when mirroring stops, and the *mismatches*, which are configs that did not get
+//! their intended value after a switch or failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ impl ReadModel {
     pub fn config_mismatches(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
         let mut noted =
             self.note_values(NoteKind::ConfigMismatches, mirror, Note::config_mismatches);
-        // A process of an older version starts a topic, and leaves the note.
+        // An older version restarts mirroring of a topic without removing this note.
         noted.retain(|topic, _| {
             self.topic(mirror, topic)
                 .is_some_and(|record| record.was_with_clients())
@@ -39,9 +41,9 @@ impl ReadModel {
         }
     }
 
-    /// True if a move has left this topic with a shorter retention than its source had, and no
-    /// operator has accepted that. Its log start offset then says nothing about which records may
-    /// go.
+    /// True if a switch or failover has left this topic with a shorter retention than its source
+    /// had, and no operator has accepted that. Its log start offset then does not tell which
+    /// records may be deleted.
     #[doc(hidden)]
     pub fn has_unintended_retention(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.mirrors().keys().any(|mirror| {
@@ -53,7 +55,8 @@ impl ReadModel {
         })
     }
 
-    /// The owner's values of the configs that a mirror overrides, or that it could not restore.
+    /// The values that the topic's owner intends for the configs that a mirror overrides, or could
+    /// not restore.
     pub(super) fn owner_configs(
         &self,
         mirror: &Arc<str>,

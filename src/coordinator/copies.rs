@@ -1,5 +1,8 @@
-//! Reads in a state topic how copies differ from their originals: by a prefix, or by a late start.
-//! Must not write.
+//! Looks up in a state topic how a mirrored topic (the *copy*) differs from its original: it may
+//! have a topic prefix, or a *late start*, where `mirror.topics.start` skips the older records.
+//!
+//! With prefixes, two clusters can mirror into each other at the same time. A mirror therefore also
+//! reads the state of the *opposite* mirrors, so that it does not send their copies back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +23,8 @@ use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::ReadModel;
 
-/// The records that a source has about its mirrors from the destination. Topics have the prefix of
-/// the reading mirror.
+/// What the source's state topic records about the mirrors that run in the opposite direction.
+/// Topic names include the prefix of the mirror that reads them.
 #[derive(Debug, Default)]
 pub struct OppositeRecords {
     /// The copies that are neither stopped nor under repair.
@@ -42,7 +45,7 @@ pub struct OppositeCopy {
 }
 
 impl OppositeRecords {
-    /// True if an opposite mirror has made this commit at the source.
+    /// True if an opposite mirror has committed this consumer offset on the source.
     pub fn has_commit(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         let own = own_commits(&self.commits, &name.topic, group);
         own.is_some_and(|own| own.has(name.partition, offset))
@@ -56,7 +59,7 @@ impl OppositeRecords {
 }
 
 impl OppositeCopy {
-    /// The offset at which a late start has begun the copy; else 0.
+    /// The first offset of the copy after a late start, and otherwise 0.
     pub fn first_offset(&self, partition: i32) -> i64 {
         self.late_start.as_ref().map_or(0, |start| {
             start.first_offset(partition, self.original_id, self.copy_id)
@@ -71,8 +74,8 @@ fn follows_original(partition: &PartitionValue) -> bool {
 }
 
 impl ReadModel {
-    /// Lets the logs of `source` start where their copies start. This is the state topic of
-    /// `destination`.
+    /// Makes the logs of `source` appear to start where their copies start. `self` must be the
+    /// state topic of `destination`.
     #[doc(hidden)]
     pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
         let model = self.clone();
@@ -139,8 +142,8 @@ impl ReadModel {
         (!topics.is_empty()).then_some(Beginning { topics })
     }
 
-    /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies
-    /// must not go back there.
+    /// The mirrors that replicate from `destination`. Call this on the state topic of a source that
+    /// is mirrored with a prefix: their copies must not be mirrored back to `destination`.
     #[doc(hidden)]
     pub fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
         if self.prefix.is_empty() {
@@ -157,7 +160,7 @@ impl ReadModel {
             .collect()
     }
 
-    /// The copies and commits of the [opposite mirrors](Self::opposite_mirrors).
+    /// The copies and synced consumer offsets of the [opposite mirrors](Self::opposite_mirrors).
     #[doc(hidden)]
     pub fn opposite_records(&self, destination: &Cluster) -> OppositeRecords {
         let mut records = OppositeRecords::default();
@@ -225,8 +228,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// Why the mirror cannot go on with this prefix: it has copied a topic of `source` under
-    /// another name.
+    /// An error message if the mirror cannot continue with this prefix, because it has already
+    /// mirrored a topic of `source` under another name.
     #[doc(hidden)]
     pub fn other_prefix(
         &self,

@@ -1,5 +1,9 @@
-//! The calls that run a decision on the draft of a mirror's state partition, and return after its
-//! records are written. Must not decide anything: `Draft` does.
+//! The async methods with which a mirror's coordinator reads and changes the state topic.
+//!
+//! Each one runs a *decision*: a function on the `Draft`, which is the current state plus the
+//! changes that are not yet appended. The call returns once those changes are written. The rules
+//! are in `Draft`; this file only forwards to them. A *note* is a state record of a newer type,
+//! which older versions ignore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -39,16 +43,17 @@ use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
 
-/// A topic whose configs a bulk fill must change.
+/// A topic whose configs must change for a bulk fill, which writes fillers for many offsets at
+/// once.
 #[derive(Debug)]
 pub struct FillTopic {
     pub name: Arc<str>,
     pub destination_topic_id: TopicId,
-    /// The configs that are set for the copy now.
+    /// The configs that are currently set on the destination topic.
     pub own: Values,
 }
 
-/// Makes an async method of [`Handle`] of each function. The method takes the arguments behind
+/// Turns each function into an async method of [`Handle`]. The method takes the arguments after
 /// `draft`, and runs the body in the actor of the mirror's state partition. It fails unless this
 /// process coordinates the mirror.
 ///
@@ -105,7 +110,7 @@ decisions! {
         draft.remember_topic(mirror, &topic, value)
     }
 
-    /// Gives a topic to the mirror, unless the mirror has begun with the topic.
+    /// Assigns a topic to the mirror, unless the mirror has already started on it.
     fn begin_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
         draft.begin_topic(mirror, &topic)
     }
@@ -115,8 +120,9 @@ decisions! {
         draft.forget_topic(mirror, &topic)
     }
 
-    /// Records the values that `stop` sets back for held configs, each topic independently. The
-    /// result says for each topic whether it is held. See `Draft::renew_restored`.
+    /// Records, for each topic independently, the values that `stop` restores for overridden
+    /// configs. The result says for each topic whether its overrides are in effect. See
+    /// `Draft::renew_restored`.
     fn renew_restored(
         draft,
         mirror: Arc<str>,
@@ -298,8 +304,8 @@ decisions! {
         draft.leave_topic(mirror, &topic)
     }
 
-    /// Ends the wait of stops for new partitions. The flag of a topic says that the mirror has
-    /// created or accepted its copy. See `Draft::end_additions`.
+    /// Lets the stops that were waiting for new partitions proceed. A topic's flag says that the
+    /// mirror has created or accepted its copy. See `Draft::end_additions`.
     #[doc(hidden)]
     fn end_additions(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, bool)>) -> () {
         for (topic, exists) in &topics {
@@ -359,7 +365,7 @@ decisions! {
         }
     }
 
-    /// Gives a note to each of these topics.
+    /// Sets the same note on each of these topics.
     #[doc(hidden)]
     fn set_notes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, note: Note) -> () {
         for topic in &topics {
@@ -375,7 +381,7 @@ decisions! {
         }
     }
 
-    /// Gives each topic its own note.
+    /// Sets a separate note on each topic.
     #[doc(hidden)]
     fn set_each_note(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Note)>) -> () {
         for (topic, note) in notes {
@@ -544,8 +550,9 @@ decisions! {
         }
     }
 
-    /// Marks topics as ended, so that the coordinators remove their records. Skips a topic whose
-    /// record has another state epoch than the given one: the caller has judged an older record.
+    /// Marks topics as ended, so that the coordinators remove their state records. Skips a topic
+    /// whose state epoch differs from the given one, because the caller's decision was based on a
+    /// stale record.
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
         for (topic, state_epoch) in &topics {
@@ -622,7 +629,7 @@ decisions! {
         recorded
     }
 
-    /// For topics whose ACLs are removed.
+    /// Removes the read fence notes of topics whose ACLs are removed.
     #[doc(hidden)]
     fn forget_read_fences(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in topics {

@@ -1,5 +1,8 @@
-//! Reads the [history](truemirror_domain::failback::history) of a topic from the state topics of
-//! both clusters. Must not compare logs.
+//! Works out from the state topics of both clusters which records two logs already have in common
+//! from earlier mirroring, for example before a failback. It does not read the logs themselves.
+//!
+//! A *turn* is a period in which one mirror replicated the topic in one direction. Each turn leaves
+//! a [history](truemirror_domain::failback::history) for each partition, and the newest one counts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,16 +30,15 @@ pub struct Earlier<'a> {
     pub there: Option<(&'a ReadModel, &'a Arc<str>)>,
 }
 
-/// The turns in which mirrors have copied the partitions of a topic, by the state topics.
+/// The turns that the state topics record for the partitions of a topic.
 #[derive(Debug, Default)]
 struct RecordedTurns {
     by_partition: BTreeMap<i32, Vec<AuthoredTurn>>,
-    /// Stands in for a partition without a recorded turn, if the records of the whole topic show
-    /// one.
+    /// The fallback for a partition without a recorded turn, if the topic-level records show one.
     of_topic: Option<AuthoredTurn>,
 }
 
-/// The topic that a turn has copied, and its copy.
+/// The IDs of the source and destination topics of a turn.
 fn ids_of(history: &History) -> BySide<TopicId> {
     let (source, destination) = history.ids();
     BySide {
@@ -46,7 +48,7 @@ fn ids_of(history: &History) -> BySide<TopicId> {
 }
 
 impl Earlier<'_> {
-    /// For each partition, the newest turn between the topics with these ids.
+    /// The common records of each partition, according to the newest turn between these topic IDs.
     pub fn shared(
         &self,
         topic: &Arc<str>,
@@ -136,7 +138,8 @@ impl Earlier<'_> {
         self.common_records(&mut turns, topic, index)
     }
 
-    /// The common records of one partition, by its newest turn. Takes its turns out of `turns`.
+    /// The common records of one partition, according to its newest turn. Removes the partition's
+    /// entries from `turns`.
     fn common_records(
         &self,
         turns: &mut RecordedTurns,
@@ -377,13 +380,14 @@ mod tests {
     }
 
     #[test]
-    fn the_history_outlives_its_mirrors_and_is_about_two_topic_ids() {
+    fn the_history_survives_deleted_mirrors_and_is_tied_to_both_topic_ids() {
         use Author::{Another, Itself, Reverse};
         let mut at_a = States::new();
         let mut at_b = States::new();
         at_b.stop("forth", (A, B), 1, 100);
         assert_eq!(found(&at_a, &at_b, A), [(100, Some(Itself)), (0, None)]);
-        // The source had lost its tail, so the way back ended lower. Partition 1 was added later.
+        // The source had lost its tail, so the reverse mirror ended at a lower offset. Partition 1
+        // was added later.
         at_a.stop("back", (B, A), 2, 90);
         let back = [(90, Some(Reverse)), (0, Some(Reverse))];
         assert_eq!(found(&at_a, &at_b, A), back);
@@ -397,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn the_start_of_a_source_is_unexplained_if_an_operator_chooses_the_direction() {
+    fn the_first_offset_of_a_source_is_unknown_if_an_operator_chooses_the_direction() {
         let mirror = "m".into();
         let topic = "t".into();
         let ids = BySide {

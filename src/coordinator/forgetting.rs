@@ -1,5 +1,7 @@
-//! Removes the records of deleted mirrors and of ended topics from the state partitions of this
-//! process. Must not mark them.
+//! Cleans up the state topic after a mirror is deleted or a topic is no longer mirrored.
+//!
+//! Other code first *marks* the mirror or the topic. After a short delay, each process removes the
+//! matching records from the state partitions that it coordinates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,8 +51,9 @@ impl Coordinators {
         marked
     }
 
-    /// Removes the records of everything that has had its mark for [`FORGET_PAUSE`]. `first_seen`
-    /// has the time at which this process first saw each mark. True while a mark exists.
+    /// Removes the records of everything that has been marked for at least [`FORGET_PAUSE`].
+    /// `first_seen` tracks when this process first saw each mark. Returns true while any mark
+    /// exists.
     pub(super) fn forget_marked(
         &self,
         own: &BTreeSet<i32>,

@@ -1,4 +1,8 @@
-//! Reads and changes the facts about groups in the state topic. Must not choose their values.
+//! Looks up what the state topic records about consumer offset sync.
+//!
+//! When mirroring of a topic stops, its consumer offsets are synced one final time (the *last
+//! round*). Until then, the topic must not be shown as STOPPED, or consumers would start from stale
+//! offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +13,7 @@ use truemirror_domain::types::TopicId;
 
 use super::model::ReadModel;
 
-/// The stopped topics of a mirror that wait for the last copy of their group offsets.
+/// The stopped topics of a mirror that are waiting for the final sync of their consumer offsets.
 #[derive(Debug)]
 pub struct LastRounds {
     /// By topic: the partitions that are not recorded as STOPPED.
@@ -46,7 +50,7 @@ impl ReadModel {
             .filter(|(_, topic)| topic.leader_epochs.raise == Raise::Due);
         let raising = raising.map(|(name, _)| Arc::clone(name)).collect();
 
-        // A stop that still adds partitions has its last round ahead.
+        // If a stop is still adding partitions, its final offset sync is yet to come.
         let waiting = topics.into_iter().filter(|(_, topic)| {
             let waits = !topic.last_round_made || topic.leader_epochs.are_awaited();
             topic.stop_adds.is_some() || (topic.is_to_be_given_back() && waits)
@@ -77,8 +81,8 @@ impl ReadModel {
         has_commits.unwrap_or(false)
     }
 
-    /// True if a mirror has copied into the topic with this id. Groups may then have moved to this
-    /// cluster, and may have commits of their own here.
+    /// True if a mirror has written to the topic with this ID. Consumer groups may then have moved
+    /// to this cluster and committed offsets of their own.
     #[doc(hidden)]
     pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         let records = self
@@ -98,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_topic_is_stopped_only_after_its_last_round() {
+    fn a_topic_is_shown_as_stopped_only_after_its_final_offset_sync() {
         for (unstopped, delayed) in [
             (&[][..], [true, true]),
             (&[1], [false, true]),

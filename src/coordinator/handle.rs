@@ -1,5 +1,6 @@
-//! Reads and changes states of mirrors, in this process or at the process that coordinates them.
-//! Must not decide anything: the actor of the state partition does.
+//! `Handle` is how the rest of the program accesses the state topic. Reads come from an in-memory
+//! copy, the read model. Changes are sent to the coordinator of the state partition, which is
+//! either an actor in this process or another truemirror process. That actor makes the decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -266,8 +267,9 @@ impl Handle {
     }
 
     /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read
-    /// model. The model lags behind the log, so this changes nothing and fails as loading if the
-    /// log has a stopped topic that the selection lacks, as `is_missed` tells by its name.
+    /// model. The model lags behind the log, so the selection may be incomplete. If the log has a
+    /// stopped topic for which `is_missed` returns true, this changes nothing and fails with
+    /// `Loading`.
     #[doc(hidden)]
     pub async fn change_all_topics(
         &self,
@@ -318,8 +320,8 @@ impl Handle {
         outcome
     }
 
-    /// Records the id of a destination topic, with or without the mark that truemirror recreates
-    /// it. See [`Draft::mark_topic`].
+    /// Records the ID of a destination topic, and whether truemirror is recreating it. See
+    /// [`Draft::mark_topic`].
     pub async fn mark_topic(
         &self,
         mirror: Arc<str>,

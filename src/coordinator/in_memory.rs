@@ -1,5 +1,5 @@
-//! A state topic of one partition in memory, for tests without brokers. Every process can send
-//! requests and reads all records.
+//! An in-memory state topic with one partition, for tests without brokers. Each simulated process
+//! can send requests and sees all records. A test can delay a request, or drop it or its response.
 
 #![allow(clippy::unwrap_used, reason = "only tests call this code")]
 
@@ -29,12 +29,12 @@ struct Inner {
     tasks: TaskTracker,
 }
 
-/// The fate of one request to the state topic.
+/// What happens to one request to the state topic.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestFate {
     pub delay: Duration,
     pub is_carried_out: bool,
-    /// The caller gets the response of a request that is carried out.
+    /// Whether the caller receives the response to a request that was executed.
     pub is_answered: bool,
 }
 

@@ -1,17 +1,21 @@
-//! The states of mirrors: coordinates them in the state topic. Must not know the data path, the
-//! listener or the sync jobs; they use [`Handle`].
+//! Stores the state of all mirrors in an internal Kafka topic, the *state topic*.
+//!
+//! As with `__consumer_offsets`, each partition of that topic has one coordinator, which is an
+//! actor in one of the truemirror processes. Every process also tails the whole topic into an
+//! in-memory *read model*. The data path, the listener and the sync jobs use this crate through
+//! [`Handle`].
 //!
 //! ```text
 //! owner of a partition ──Handle──► actor of its state partition ──append──► state topic
-//! operator, sync       ──Handle──►   (decide, append, apply, answer)            │
+//! operator, sync       ──Handle──►   (decide, append, apply, respond)           │
 //!                          ▲                                                    ▼
 //!                          └────────────── read model ◄───────── tail of the whole topic
 //! ```
 //!
 //! # When the state topic is deleted
 //!
-//! The log is the truth, and memory is a cache of it. If the log is gone, the memory of the running
-//! processes replaces it.
+//! The log is the source of truth, and memory is a cache of it. If the log is deleted, it is
+//! restored from the memory of the running processes.
 //!
 //! - Each process detects the deletion itself: two metadata responses in a row lack the topic or
 //!   have another id. The process logs an ERROR, ends its coordinators (callers retry), and creates
@@ -25,9 +29,9 @@
 //!   it. A log with this record is the truth again. Compare-and-append decides between two
 //!   coordinators.
 //! - No state is lost if the coordinator of each state partition had read all of it. A process that
-//!   starts while the topic is gone has no memory, and the state partitions that it takes over
-//!   first start empty. Then topics and partitions begin again from their logs, operators must
-//!   repeat their commands, and the mirror records the source cluster id again.
+//!   starts while the topic is gone has nothing in memory, so the state partitions that it takes
+//!   over first start empty. Topics and partitions then resume from their logs, operators must
+//!   repeat their commands, and the mirror records the source cluster ID again.
 
 mod actor;
 mod approval;
@@ -119,7 +123,7 @@ pub use self::writable::{NoResponse, Unwritable};
 /// Maximum number of requests that wait for one state partition.
 const QUEUE_CAPACITY: usize = 4096;
 
-/// At a stop, appends have this time to finish.
+/// How long pending appends may take to finish at shutdown.
 const STOP_GRACE: Duration = Duration::from_millis(2_500);
 
 /// Pauses between attempts to prepare the state topic.
@@ -319,8 +323,8 @@ impl Coordinators {
                 () = &mut topic_got_id => break CoordinationEnd::TopicGotId,
                 never = &mut logging => match never {},
                 Ok(()) = membership.changed() => {}
-                // If this process still has the state partition, the next pass of the loop starts
-                // another actor.
+                // If the state partition is still assigned to this process, the next iteration
+                // starts a new actor.
                 Some(Ok(index)) = actors.join_next() => {
                     running.remove(&index);
                 }
@@ -584,7 +588,7 @@ mod tests {
     use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
 
     #[tokio::test]
-    async fn after_a_gap_a_state_partition_that_is_still_ours_is_coordinated_anew() {
+    async fn a_membership_gap_restarts_the_actor_of_a_partition_that_is_still_assigned() {
         let options = ClusterOptions::new(Side::Destination, vec!["127.0.0.1:1".into()]);
         let cluster = Cluster::new(options).unwrap();
         let identity = Identity {

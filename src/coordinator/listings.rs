@@ -1,5 +1,9 @@
-//! The facts for the plan of a pair that come from the clusters, not from their state topics. Must
-//! not judge them.
+//! Reads the facts about the two clusters of a mirror pair that are not in their state topics:
+//! which topics exist, whether they ever had records, and their configs. The failback planner uses
+//! them to choose the direction of each topic.
+//!
+//! A mirror *holds* its destination topics by overriding some of their configs. A topic counts as
+//! *released* if an operator has removed those overrides to make it writable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +21,7 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use super::selector::TopicSelector;
 
-/// Topics of one DescribeConfigs.
+/// The maximum number of topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 200;
 
 /// The topics of one cluster.
@@ -40,8 +44,8 @@ impl Listing {
         self.0.get(name).copied().unwrap_or(Log::Absent)
     }
 
-    /// Finds out which of these topics ever had a record. A topic whose leader does not answer
-    /// stays unknown.
+    /// Finds out which of these topics ever had a record. This stays unknown for a topic whose
+    /// leader does not respond.
     pub(super) async fn read_ends(
         &mut self,
         cluster: &Cluster,
@@ -58,15 +62,15 @@ impl Listing {
     }
 }
 
-/// Both clusters of a pair at one time. By default nothing is known.
+/// The listings of both clusters at one point in time. By default, nothing is known.
 #[derive(Clone, Debug, Default)]
 pub struct Listings {
     /// `None` if the cluster was not listed.
     pub(super) source: Option<Listing>,
     pub(super) destination: Option<Listing>,
-    /// The names at either cluster that the mirror selects.
+    /// The topic names on either cluster that the mirror selects.
     pub(super) selected: BTreeSet<Arc<str>>,
-    /// The copies that have lost their held configs.
+    /// The destination topics whose config overrides have been removed.
     pub(super) released: BTreeSet<Arc<str>>,
 }
 
@@ -98,7 +102,7 @@ impl Listings {
     }
 }
 
-/// Whether the copies with these records still have their held configs. Leaves out a topic that the
+/// Checks whether these destination topics still have their config overrides. Omits topics that the
 /// destination does not describe.
 pub(super) async fn read_held_configs(
     destination: &Cluster,
@@ -109,7 +113,7 @@ pub(super) async fn read_held_configs(
     let mut states = BTreeMap::new();
     let mut names = Vec::new();
     for (name, record) in &records {
-        // A copy that is gone or replaced has a reason of its own.
+        // A deleted or recreated topic is reported separately.
         if is_gone(record.destination_topic_id, metadata.id_of(name)) {
             states.insert(Arc::clone(name), HeldConfigs::Untouched);
         } else {
@@ -121,7 +125,8 @@ pub(super) async fn read_held_configs(
         let Ok(Ok(connection)) = timeout(limit, destination.any(Lane::Control)).await else {
             break;
         };
-        // A missed deadline of the request would close the connection for other requests.
+        // The request gets a longer timeout than this wait, because a request timeout would close
+        // the connection that other requests share.
         let describing = describe_configs(&connection, chunk, 10 * limit);
         let Ok(Ok(described)) = timeout(limit, describing).await else {
             break;

@@ -1,4 +1,6 @@
-//! The log of one state partition: read it, append to it. Must not choose the records to write.
+//! Loads one partition of the state topic into memory (a `Shard`) and appends records to it, on
+//! behalf of that partition's coordinator. An append succeeds only at the expected offset, so a
+//! coordinator notices when another process has written to the partition.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -27,8 +29,8 @@ use truemirror_wire::state_record::StateRecordError;
 /// larger batch still fits.
 const LOAD_BYTES: i32 = 5 * 1024 * 1024;
 
-/// A batch takes no further record once its keys and values have so many bytes. That is far below
-/// the default of `max.message.bytes`.
+/// A batch is closed once its keys and values reach this size, which is far below the default
+/// `max.message.bytes`.
 const BATCH_BYTES: usize = 512 * 1024;
 
 /// Time limit of an append. After it the outcome is unknown (KIP-1279:
@@ -322,7 +324,7 @@ fn next_batch(waiting: &mut impl Iterator<Item = ShardRecord>) -> Result<Batch, 
     Ok(batch)
 }
 
-/// The log start of a state partition; `None` if its leader does not answer.
+/// The log start offset of a state partition; `None` if its leader does not respond.
 pub(super) async fn log_start(
     cluster: &Cluster,
     partition: &TopicPartition,

@@ -1,5 +1,6 @@
-//! Converts reads and writes of states to the messages ReadMirrorStates and WriteMirrorStates, and
-//! back. Must not send them.
+//! Converts partition states to and from the ReadMirrorStates and WriteMirrorStates messages of
+//! KIP-1279. A process uses these requests when another truemirror process coordinates the state of
+//! one of its partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub fn unavailable(reason: Unavailable) -> (ErrorCode, Option<Arc<str>>) {
     (code, Some(reason.to_string().into()))
 }
 
-/// The code and message of a refusal, as in KIP-1279's prototype.
+/// The error code and message for a rejected request, as in KIP-1279's prototype.
 pub fn refused(refusal: &Refusal) -> (ErrorCode, Option<Arc<str>>) {
     let code = match refusal {
         Refusal::StateEpoch { .. } => ErrorCode::FENCED_STATE_EPOCH,
@@ -49,7 +50,7 @@ pub fn refused(refusal: &Refusal) -> (ErrorCode, Option<Arc<str>>) {
     (code, Some(refusal.to_string().into()))
 }
 
-/// A peer's error code as a refusal or a temporary error.
+/// Converts a peer's error code to a rejection or a retriable error.
 fn error_of_peer(code: ErrorCode, message: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
     match code {
         ErrorCode::NOT_COORDINATOR => Err(Unavailable::NoCoordinator),
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_arrives_as_it_was_meant() {
+    fn write_requests_survive_a_round_trip() {
         let writes = [
             PartitionWrite::default(),
             PartitionWrite {

@@ -1,4 +1,7 @@
-//! Reads the records that say how far a migration is. Must not write.
+//! Looks up the progress of a migration in the state topic.
+//!
+//! A migration moves topics to the other cluster in stages. A topic is *switched* once its clients
+//! have moved, and *finished* once an operator has ended its mirroring permanently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +22,8 @@ use super::model::ReadModel;
 use super::pair_records::PairRecords;
 
 impl ReadModel {
-    /// The active topics of a mirror that does not take turns with a pair. A copy with a `prefix` is
-    /// another topic than its original, so no application moves with its stop.
+    /// Which cluster is active for each topic of a mirror that has no pair. A copy with a `prefix`
+    /// is a separate topic from its original, so stopping it moves no application.
     #[doc(hidden)]
     pub fn active_topics(&self, mirror: &Arc<str>, prefix: &TopicPrefix) -> ActiveTopics {
         if !prefix.is_empty() {
@@ -129,8 +132,8 @@ pub struct MigratingPair<'p> {
 }
 
 impl<'p> PairRecords<'p> {
-    /// The topics that the other site has finished, with the sides of this mirror. Leaves out those
-    /// that this site has resumed since.
+    /// The topics that the other site has finished, with source and destination as this mirror sees
+    /// them. Omits those that this site has resumed since.
     pub fn finished_by_pair(self) -> Finished {
         let Names { mirror, pair, .. } = self.names;
         let mut finished = self

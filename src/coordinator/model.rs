@@ -1,6 +1,9 @@
-//! The read model: the content of the state topic in the memory of this process. It can lag, so
-//! decisions must not depend on it: the coordinators decide. After a deletion of the state topic
-//! the read model is the only copy (see the page of this crate).
+//! The read model: this process's in-memory copy of the state topic, with lookups for mirrors,
+//! topics, partitions and *notes* (newer record types, which older versions ignore).
+//!
+//! It can lag behind the log, so state changes are not decided from it; the coordinators do that.
+//! If the state topic is deleted, the read model is the only copy, and the topic is restored from
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -35,7 +38,7 @@ use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 
-/// Takes a part of a record. It is a function and not a closure, so that it cannot capture the
+/// Extracts a part of a record. It is a function and not a closure, so that it cannot capture the
 /// model: it runs under the read lock, and a second read would deadlock with a waiting writer.
 type Pick<V, T> = fn(&V) -> Option<T>;
 
@@ -94,9 +97,9 @@ struct Inner {
     version: watch::Sender<u64>,
 }
 
-/// The read model. Cheap to clone; all clones show the same.
+/// The in-memory copy of the state topic. Cheap to clone; all clones share their content.
 ///
-/// Memory: as the [`Shard`]s in it.
+/// Its memory use is that of its [`Shard`]s.
 #[derive(Clone, Debug, Default)]
 pub struct ReadModel {
     inner: Arc<Inner>,
@@ -119,7 +122,7 @@ impl ReadModel {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The content at this moment, which no later record changes.
+    /// A snapshot of the current content, which later records do not change.
     #[doc(hidden)]
     pub fn snapshot(&self) -> Self {
         let snapshot = Self::with_prefix(&self.prefix);
@@ -153,7 +156,8 @@ impl ReadModel {
         }
     }
 
-    /// The first offset of a copy with a late start, by the note of any mirror; else 0.
+    /// The first offset of a copy that skipped older records, according to the note of any mirror;
+    /// otherwise 0.
     #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
@@ -288,7 +292,7 @@ impl ReadModel {
         }
     }
 
-    /// True if an operator has dismissed the task about this rescue topic, at any mirror.
+    /// True if an operator has dismissed the required action for this rescue topic, in any mirror.
     #[doc(hidden)]
     pub fn is_acknowledged(&self, rescue_topic: &Arc<str>) -> bool {
         let mut mirrors = self.mirrors().into_keys();
@@ -358,8 +362,8 @@ impl ReadModel {
         }
     }
 
-    /// The number of offsets that the source had when the copy of a stopped topic began, and that
-    /// the copy never got.
+    /// The number of offsets that the source had when mirroring of a stopped topic began, and that
+    /// never reached the destination.
     #[doc(hidden)]
     pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
         let Some(Note::FirstEnds(first_ends)) = self.note(&NoteKind::FirstEnds.of(mirror, topic))
@@ -499,7 +503,7 @@ impl ReadModel {
         }
     }
 
-    /// The last turn in which a mirror copied a partition.
+    /// The history of the last period in which a mirror replicated a partition.
     pub fn history(&self, key: &MirrorPartition) -> Option<History> {
         match self.of_partition(key, StateKey::History)? {
             StateValue::History(value) => Some(value),
@@ -646,8 +650,8 @@ impl ReadModel {
         self.pick_all_topics(mirror, |topic| Some(topic.clone()))
     }
 
-    /// A part of each topic record that has it. A copy of all records is too slow for a job that
-    /// runs after each change.
+    /// Extracts a part of each topic record that has it. Cloning all records would be too slow for
+    /// a job that runs after every change.
     #[doc(hidden)]
     pub fn pick_topics<T>(
         &self,
@@ -700,9 +704,9 @@ impl ReadModel {
         stopped.next().unwrap_or(has_finished_here) && stopped.all(|is_stopped| is_stopped)
     }
 
-    /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics,
-    /// and the pattern of such a topic selects the new topic too. A topic with a pattern of its own
-    /// is the next part of a migration.
+    /// True if the mirror must not start on this new topic: `stop --all` has stopped its topics,
+    /// and the pattern of such a topic also selects the new one. A topic with its own pattern is
+    /// the next stage of a migration.
     #[doc(hidden)]
     pub fn defers(
         &self,
@@ -722,8 +726,8 @@ impl ReadModel {
             && failed_over.any(|(name, _)| selects_together(name, topic))
     }
 
-    /// The claims that this state topic records for a topic. The caller adds the facts that it
-    /// has from elsewhere.
+    /// Which mirrors have or had this topic, according to this state topic. The caller adds the
+    /// facts that it has from elsewhere.
     #[doc(hidden)]
     pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
         let tenure_of = |mirror: &Arc<str>| {
@@ -809,13 +813,13 @@ impl ReadModel {
         rules.cloned().collect()
     }
 
-    /// The records of a mirror about groups, in the order of their keys, up to the first key that
-    /// does not fit.
+    /// A mirror's records about groups, in key order, up to the first key for which `fits` is
+    /// false.
     #[doc(hidden)]
     pub fn group_records(
         &self,
         mirror: &Arc<str>,
-        // This is no closure, for the same reason as `Pick`.
+        // Not a closure, for the same reason as `Pick`.
         fits: fn(&GroupKey) -> bool,
     ) -> GroupRecords {
         let shards = self.read();
@@ -896,9 +900,9 @@ impl ReadModel {
 /// starts the mirror after it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Deletion {
-    /// The result of the last look.
+    /// The result of the last check.
     seen: bool,
-    /// This process has seen the mirror without the mark of a deletion.
+    /// This process has seen the mirror while it was not marked for deletion.
     has_run_mirror: bool,
 }
 
@@ -929,7 +933,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mirror_that_was_deleted_before_the_start_begins_once_it_is_forgotten() {
+    fn a_process_started_during_a_mirror_deletion_runs_the_mirror_afterwards() {
         let mirror: Arc<str> = "m".into();
         let record = |deleting: Option<bool>| StateRecord {
             key: StateKey::Mirror {
@@ -962,7 +966,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_before_the_start_hides_no_mirror() {
+    fn a_tombstone_read_at_startup_does_not_mark_the_mirror_as_deleted() {
         let key = StateKey::Mirror { mirror: "m".into() };
         let model = ReadModel::default();
         model.begin(1);
@@ -971,7 +975,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_topic_with_an_unknown_id_belongs_to_its_owner_too() {
+    fn a_topic_stopped_by_a_deleted_mirror_is_found_even_without_a_recorded_id() {
         let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
         let there = TopicId([7; 16]);
         for (known, is_left) in [
@@ -1038,7 +1042,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_the_mirrors_that_was_first_or_whose_name_is() {
+    fn a_topic_belongs_to_the_first_mirror_to_record_it_or_to_the_lower_name() {
         use truemirror_domain::state_topic::state::DesiredState::{Mirroring, Stopped};
         let record = |key, value| StateRecord {
             key,
@@ -1081,7 +1085,7 @@ mod tests {
     }
 
     #[test]
-    fn states_of_a_lost_topic_are_shown_until_its_successor_is_taken_over() {
+    fn states_of_a_deleted_state_topic_are_shown_until_the_new_one_has_a_coordinator() {
         let state = |state_epoch| StateRecord {
             key: StateKey::Mirror { mirror: "m".into() },
             value: Some(StateValue::Mirror(MirrorValue {
@@ -1094,8 +1098,8 @@ mod tests {
         model.begin(1);
         model.apply_records(0, vec![(0, state(7)), (1, coordinator(Some("a")))], 2, true);
         assert_eq!(model.restored(0, &Shard::default()), []);
-        // The topic is gone twice, the second time before anybody has taken over the one in
-        // between.
+        // The topic is deleted twice, the second time before any coordinator has taken over its
+        // replacement.
         for _ in 0..2 {
             model.begin(1);
             model.apply_records(0, vec![(0, state(1))], 1, true);

@@ -1,4 +1,5 @@
-//! Reads what the offset sync has recorded about the groups on the destination. Must not write.
+//! Looks up which consumer offsets truemirror itself has committed on the destination. The offset
+//! sync records them in the state topic, so that it can tell them from those that consumers commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

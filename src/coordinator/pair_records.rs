@@ -1,4 +1,6 @@
-//! Answers questions from the two state topics of a pair. Must not send a request.
+//! Lookups that need the state topics of both clusters of a *pair* (two mirrors in opposite
+//! directions). `here` is the destination's state topic and `there` the source's. Both are already
+//! in memory, so no requests are sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ pub struct PairRecords<'p> {
     pub link: Link,
     /// The state topic of the destination.
     pub(super) here: &'p ReadModel,
-    /// The state topic of the source, if its records of the pair count.
+    /// The state topic of the source, if it is readable and belongs to this pair.
     pub there: Option<&'p ReadModel>,
 }
 
@@ -38,7 +40,8 @@ impl<'p> PairRecords<'p> {
         }
     }
 
-    /// Says how to start these topics at one of the two mirrors, or what makes it refuse them.
+    /// Tells the operator how to start these topics on one of the two mirrors, or what to fix
+    /// first.
     pub fn start_step(self, mirror: &Arc<str>, topics: &[Arc<str>]) -> String {
         const THEN: &str = "and then follow truemirror status";
 
@@ -109,7 +112,7 @@ impl<'p> PairRecords<'p> {
         Some(filter)
     }
 
-    /// The recorded topics of the pair.
+    /// The recorded topics of the opposite mirror.
     pub fn their_topics(self) -> BTreeMap<Arc<str>, TopicValue> {
         self.there
             .map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))

@@ -1,5 +1,9 @@
-//! Takes snapshots of both sites for a mirror that has a pair, and has the planner decide by them.
-//! Must not write: `turns` does.
+//! Gathers the facts that decide in which direction a *pair* (two mirrors in opposite directions)
+//! replicates each topic: both state topics, and the topics of both clusters. It passes this
+//! snapshot to the failback planner, and `turns` writes the resulting changes.
+//!
+//! A destination topic is *held* while it has the mirror's config overrides, and *released* if an
+//! operator has removed them to make it writable.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +52,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct Pairing {
     pub names: Names,
-    /// False if a cluster goes by its address, which can differ between the sites.
+    /// False if a cluster is identified by its address, which can differ between the sites.
     pub are_clusters_named: bool,
     has_shared_address: bool,
     selector: TopicSelector,
@@ -59,7 +63,7 @@ pub struct Pairing {
     upstream: Upstream,
     source: Cluster,
     destination: Cluster,
-    /// The source has said that it has no state topic.
+    /// The source has confirmed that it has no state topic.
     lacks_state_topic: AtomicBool,
     /// The cluster that clients use at the first start, if the configuration names it.
     first_active: Direction,
@@ -118,7 +122,7 @@ impl Pairing {
         })
     }
 
-    /// The view of the other mirror.
+    /// The same pair as the opposite mirror sees it.
     pub fn reversed(&self) -> Self {
         let upstream = Upstream::default();
         upstream.set(&self.names.state_topic, &self.here);
@@ -190,8 +194,8 @@ impl Pairing {
         listings
     }
 
-    /// Reads the configs of the copies that this process has not seen with their held configs yet.
-    /// Returns the released copies.
+    /// Reads the configs of the destination topics that this process has not yet seen with their
+    /// overrides. Returns those whose overrides were removed.
     async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
         let mirror = &self.names.mirror;
         let recorded = self.here.pick_topics(mirror, |_| Some(()));
@@ -224,7 +228,7 @@ impl Pairing {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes note that this process has seen the held configs of a copy.
+    /// Remembers that this process has seen a topic with its config overrides.
     pub fn set_held(&self, topic: Arc<str>) {
         self.held().insert(topic);
     }
@@ -237,7 +241,7 @@ impl Pairing {
 
     /// Keeps the listings of a round for [`Self::plan`].
     pub fn set_listings(&self, listings: Listings) {
-        // While this process does not reach the destination, an operator may release copies.
+        // While this process cannot reach the destination, an operator may remove the overrides.
         if listings.destination.is_none() {
             self.held().clear();
         }
@@ -248,7 +252,7 @@ impl Pairing {
         Arc::clone(&self.listings.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The plan by both state topics as they are read now, and by the listings of the last round.
+    /// The plan, based on the current content of both state topics and the latest listings.
     pub fn plan(&self) -> Plan {
         plan(&self.snapshot())
     }
@@ -306,7 +310,7 @@ impl Pairing {
         }
         names.extend(finished.topics.keys().cloned());
 
-        // This compiles the other site's patterns, and hardly any snapshot needs them.
+        // Lazy, because this compiles the other site's patterns and few snapshots need them.
         let their_filter = LazyCell::new(|| self.records().recorded_filter(pair));
         let is_deselected = |name: &Arc<str>| {
             self.on_unselected == OnUnselected::Keep
@@ -446,8 +450,8 @@ impl Pairing {
         })
     }
 
-    /// The time of the pair's last failover of a topic. If no broker has revealed that time, the
-    /// clock of the host stands in: however wrong it is, it can only withhold an approval.
+    /// The time of the opposite mirror's last failover of a topic. If no broker has reported that
+    /// time, the host's clock is used: even if it is wrong, it can only withhold an approval.
     pub fn failover_time_ms(&self, topic: &Arc<str>) -> Option<i64> {
         let there = self.upstream.model()?;
         let pair = &self.names.pair;
@@ -462,10 +466,11 @@ impl Pairing {
         of_command.or_else(|| Some(there.topic(pair, topic)?.source_watch?.began_ms))
     }
 
-    /// The part of the present `log_ends` that the failover before this turn covers. The other site
-    /// can have seen the topic earlier, and so can the owner of a partition.
+    /// Lowers the current `log_ends` to the records whose removal the last failover approves. The
+    /// other site or a partition's owner may have seen the topic earlier, with lower end offsets.
     pub fn covered_by_failover(&self, topic: &Arc<str>, mut log_ends: LogOffsets) -> LogOffsets {
-        // A way back by hand begins only when an operator starts it, so that is the return.
+        // A manually configured reverse mirror begins only when an operator starts it, so that
+        // moment counts as the return of the cluster.
         let PairRecords { link, there, .. } = self.records();
         let their_record = there
             .filter(|_| link == Link::Mutual)
@@ -490,7 +495,7 @@ impl Pairing {
         log_ends
     }
 
-    /// The topics of the destination now; `None` if it does not say.
+    /// The destination's current topics; `None` if the request fails or times out.
     pub async fn list_destination(&self) -> Option<Arc<Metadata>> {
         timeout(TIMEOUT, self.destination.refresh(Topics::All))
             .await
@@ -498,7 +503,7 @@ impl Pairing {
             .ok()
     }
 
-    /// Those of `topics` that the source has now; `None` if it does not say.
+    /// Those of `topics` that exist on the source now; `None` if the request fails or times out.
     pub async fn existing_at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
         let listing = self.source.refresh(Topics::Named(topics.clone()));
         let metadata = timeout(TIMEOUT, listing).await.ok()?.ok()?;
@@ -512,8 +517,8 @@ impl Pairing {
         Some(topics.into_iter().filter(exists).collect())
     }
 
-    /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot
-    /// be read.
+    /// Those of `topics` that the opposite mirror neither replicates nor claims; `None` if its
+    /// state topic cannot be read.
     pub async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
         let is_read = self.read_to_end_with_retries().await;
         let plan = plan(&self.snapshot_with(&self.last_listings(), &topics));
@@ -538,7 +543,7 @@ impl Pairing {
         }
     }
 
-    /// Asks the source by name whether it lacks a state topic; `None` if it does not say.
+    /// Asks the source by topic name whether it lacks a state topic; `None` if the request fails.
     async fn ask_if_state_topic_is_absent(&self) -> Option<bool> {
         let name = &self.names.state_topic;
         let request = self.source.refresh(Topics::Named(vec![Arc::clone(name)]));
@@ -547,8 +552,8 @@ impl Pairing {
         Some(topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
     }
 
-    /// Waits until [`Self::plan`] has all that the source's state topic has now. False if that is
-    /// not certain in time.
+    /// Waits until [`Self::plan`] reflects everything that is in the source's state topic now.
+    /// False if that cannot be confirmed in time.
     #[truemirror_host::boxed]
     pub async fn read_to_end(&self) -> bool {
         if self.upstream.model().is_none() {

@@ -1,5 +1,6 @@
-//! Reads and writes the states of partitions, with one request for each coordinator. Must not
-//! decide anything: the actor of the state partition does.
+//! Reads and writes the states of mirrored partitions. Each state lives in one partition of the
+//! state topic, which this process or another truemirror process coordinates. This file groups the
+//! reads and writes into one request per coordinator, where they are validated and applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,8 +71,8 @@ impl Handle {
     }
 
     /// Like [`Handle::write_here`], for an owner that had the partitions in this `generation` of
-    /// the group. Refuses the writes in any other generation. A partition gets another owner only
-    /// in a later generation, so no write of a former owner follows a write of the next one.
+    /// the group. Rejects the writes in any other generation. A partition changes its owner only in
+    /// a later generation, so a former owner can never write after its successor.
     #[doc(hidden)]
     pub async fn write_here_as(
         &self,
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_arrives_in_a_later_generation_of_the_group_is_refused() {
+    async fn a_write_that_arrives_in_a_later_group_generation_is_rejected() {
         // The writer's generation, whether the group moves on while the write waits, and whether it
         // is written.
         for (generation, moves_on, is_written) in [

@@ -1,5 +1,7 @@
-//! Gathers the facts by which a mirror selects its topics. Must not judge them:
-//! `domain::topics::selection` does.
+//! Tells whether a mirror selects a topic. Besides the `mirror.topics` patterns, this depends on
+//! whether the topic is internal, whether its migration is finished, and whether it is itself a
+//! copy from the destination. This file gathers those facts, and `domain::topics::selection` has
+//! the rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,8 +24,8 @@ pub struct TopicSelector {
     states: Option<ReadModel>,
 }
 
-/// The source's state topic names its copies, and the ids of the clusters that have their
-/// originals.
+/// Tells where a source topic came from: the source's state topic lists its mirrored topics, and
+/// the IDs of the clusters that have their originals.
 #[derive(Clone, Debug)]
 struct Origins {
     source_states: Upstream,

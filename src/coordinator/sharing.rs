@@ -1,5 +1,6 @@
-//! Lists the work of all processes: every mirrored partition and every state partition, with its
-//! leader. Must not assign it: the leader of the group does, with `domain::assign`.
+//! Keeps an up-to-date list of the work that the truemirror processes share: every mirrored
+//! partition and every partition of the state topic, each with its leader. The processes form a
+//! Kafka group, whose leader distributes this work with `domain::assign`.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -20,8 +21,8 @@ use truemirror_kafka::membership::{GroupHandle, Wanted};
 
 use super::{ReadModel, StateTopic};
 
-/// The limits of the wait for further changes: new topics and leader elections come in bursts.
-/// Between them, the wait is ten times as long as the listing of the work.
+/// Bounds on the wait for further changes, since new topics and leader elections come in bursts.
+/// Within these bounds, the wait is ten times as long as it took to list the work.
 const SHORTEST_BURST: Duration = Duration::from_millis(10);
 const LONGEST_BURST: Duration = Duration::from_millis(300);
 
@@ -79,7 +80,7 @@ impl Sharing {
         }
     }
 
-    /// Gathers the work of these mirrors without end.
+    /// Keeps gathering the work of these mirrors. Never returns.
     async fn follow_these(
         &self,
         mirrors: &[MirrorWork],
@@ -169,7 +170,7 @@ impl Sharing {
         }
     }
 
-    /// The other members tell the topics of a mirror that this process has withdrawn from.
+    /// If this process has withdrawn from a mirror, the other members report that mirror's topics.
     fn has_withdrawn_from(&self, mirror: &Arc<str>) -> bool {
         let duty = Duty::Mirror(Arc::clone(mirror));
         self.group.paths().borrow().withdrawn.contains(&duty)

@@ -1,4 +1,6 @@
-//! Reads the stops of a mirror: their notes and their STOPPED partitions. Must not judge them.
+//! Looks up the progress of *stops* in the state topic. A stop ends the mirroring of a topic and
+//! makes it writable, in a switch or failover. Each stopped topic has a note that eventually gets
+//! the result, and each of its partitions becomes STOPPED.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use super::model::ReadModel;
 /// The facts that decide how long a stop waits for its source. Both are false without a note.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SourceWait {
-    /// The source has answered during the stop.
+    /// The source has responded during the stop.
     pub has_answered: bool,
     /// An operator has ended the wait.
     pub is_abandoned: bool,
@@ -56,7 +58,8 @@ impl ReadModel {
     ) -> BTreeMap<Arc<str>, StopNote> {
         let mut stops = self.note_values(NoteKind::Stop, mirror, pick);
 
-        // A process of an older version starts a topic, and leaves the note of its last stop.
+        // An older version restarts mirroring of a topic without removing the note of its last
+        // stop.
         stops.retain(|topic, _| {
             let record = self.topic(mirror, topic);
             record.is_none_or(|record| record.desired == DesiredState::Stopped)

@@ -1,4 +1,5 @@
-//! Reads and changes the record of a switch. Must not choose its steps.
+//! Reads and updates the state record of a *switch*, the planned move of clients to the standby
+//! cluster. The `failover` crate runs the steps of the switch.
 
 use std::sync::Arc;
 

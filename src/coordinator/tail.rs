@@ -1,4 +1,5 @@
-//! Reads the whole state topic into the read model. Must not write.
+//! Continuously consumes all partitions of a state topic into the read model, the in-memory copy
+//! that every process keeps. It runs one Fetch loop per leader, and never writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -141,8 +142,8 @@ impl Tail {
             .collect()
     }
 
-    /// The number of partitions, if the name now belongs to another topic than `followed_id`. Takes
-    /// the listed id in any case.
+    /// The partition count, if the topic has been recreated with an ID other than `followed_id`.
+    /// Also updates `followed_id` to the listed ID.
     fn partitions_of_successor(&self, followed_id: &mut TopicId) -> Option<i32> {
         let leaders = self.cluster.leaders();
         let listed = leaders.topics.get(&self.topic)?;
@@ -260,7 +261,7 @@ impl Tail {
                     0
                 },
             };
-            // Brokers answer errors at once. The pause prevents a tight loop.
+            // Brokers return errors immediately. The pause prevents a tight loop.
             if failed {
                 sleep(RETRIES.pause(reader.failures, 0.0)).await;
             }
@@ -282,8 +283,8 @@ impl Tail {
         match fetched.error_code {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => {
-                // The log was trimmed, or cut by an election. Read it again: state epochs show
-                // which records are new.
+                // The log start offset has advanced, or an election has truncated the log. Read it
+                // again: state epochs show which records are new.
                 *position = fetched.log_start_offset;
                 return;
             }
@@ -309,7 +310,8 @@ impl Tail {
                 continue;
             }
 
-            // This process writes no transactions, so markers and aborted records are no states.
+            // truemirror writes no transactions, so markers and aborted records are not state
+            // records.
             if !is_control && !is_aborted {
                 match Records::new(batch, INFLATED_BYTES) {
                     Ok(content) => records.extend(state_records(content, &fetched.partition)),

@@ -1,4 +1,5 @@
-//! Creates and checks the state topic. Must not read or write its records.
+//! Creates the state topic, in which truemirror stores the state of its mirrors, or validates an
+//! existing one. Also detects when that topic is deleted or recreated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -103,16 +104,16 @@ pub(super) async fn until_first_id(cluster: &Cluster, name: &Arc<str>, known: To
 /// Why the state topic cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StateTopicError {
-    /// The cluster does not answer.
+    /// The cluster is not responding.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// No broker can be reached.
     #[error("cannot reach the destination cluster")]
     Connect(#[from] ConnectError),
-    /// A broker did not answer.
+    /// A broker did not respond.
     #[error("a destination broker did not respond")]
     Request(#[from] RequestError),
-    /// The broker refuses to create or to describe it.
+    /// The broker rejects the request to create or describe it.
     #[error("cannot prepare the state topic {name}")]
     Admin {
         /// Its name.
@@ -121,7 +122,7 @@ pub enum StateTopicError {
         #[source]
         source: AdminError,
     },
-    /// It has another number of partitions than the configuration says.
+    /// Its partition count differs from the configured one.
     #[error(
         "the state topic {name} has {found} partitions, but state.partitions is {wanted}; the \
          number cannot change after the first start: set state.partitions = {found}, or choose a \
@@ -239,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_explicit_response_means_that_the_topic_is_gone() {
+    fn the_state_topic_counts_as_deleted_only_if_unknown_or_listed_with_a_new_id() {
         let past = TopicId([1; 16]);
         let current = TopicId([2; 16]);
         let later = TopicId([3; 16]);

@@ -1,5 +1,9 @@
-//! Writes the acts of a pair's plan to the state topic: takes turns, stores the commands of the
-//! other site, and records a release by hand. Must not decide: `domain::failback::planner` does.
+//! Applies the plan of a *pair* (two mirrors in opposite directions) to the state topic.
+//!
+//! Only one of the two mirrors may replicate a topic at a time. To take its *turn*, a mirror writes
+//! a claim, reads the other site's state topic, and starts only if the topic is still free. This
+//! file also stores the other site's commands, and records topics that an operator has made
+//! writable manually. `domain::failback::planner` makes the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use super::handle::{Handle, Unavailable};
 use super::pairing::Pairing;
 
-/// Why no turn was taken.
+/// Why the mirror could not start on the topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TurnError {
     #[error(transparent)]
@@ -28,9 +32,10 @@ pub enum TurnError {
 /// Who decides that a claimed topic starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartedBy {
-    /// The plan after the claim must say so.
+    /// The topic starts only if the plan still says so after the claim.
     Plan,
-    /// An operator has chosen the side. The pair must only leave the topic free.
+    /// An operator has chosen the direction. It is enough that the opposite mirror leaves the topic
+    /// free.
     Operator,
 }
 
@@ -151,7 +156,7 @@ impl Handle {
                 if started_by == StartedBy::Operator {
                     draft.set_note(mirror, &topic, Note::Chosen);
                 } else {
-                    // A `start` that was refused can have left a permit on the active topic.
+                    // A rejected `start` may have left a repair permit on the active topic.
                     draft.remove_note(NoteKind::RepairAllowed.of(mirror, &topic));
                 }
                 started.insert(topic);
@@ -165,8 +170,8 @@ impl Handle {
         Ok(started)
     }
 
-    /// The plan by the current records of both sites, for a fence, a cut or a deletion. Only the
-    /// mirror's coordinator gets it.
+    /// The plan according to the current records of both sites, as required before fencing,
+    /// truncating or deleting. Only the mirror's coordinator can obtain it.
     #[doc(hidden)]
     pub async fn current_plan(&self, pairing: &Pairing) -> Result<Plan, TurnError> {
         if !pairing.read_to_end().await {

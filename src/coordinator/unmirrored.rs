@@ -1,5 +1,8 @@
-//! Reads the notes about the copies of deleted and recreated topics, and looks for evidence that a
-//! source has not been wiped.
+//! Looks up the state of topics that are no longer mirrored, for example because they were deleted
+//! or recreated on the source, and what becomes of their copies on the destination.
+//!
+//! It also looks for a *survivor*: a recorded topic that the source still has. That shows that the
+//! missing topics were deleted individually, and that the source cluster was not wiped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,7 +49,7 @@ impl ReadModel {
         self.note_values(NoteKind::KeptCopy, mirror, Note::kept_copy)
     }
 
-    /// The outlook of the old copy of a recreated topic.
+    /// What will happen to the old copy of a recreated topic.
     #[doc(hidden)]
     pub fn replacement(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Outlook {
         // Until the new topic is noted, the outlook is that of a deleted one.

@@ -1,5 +1,8 @@
-//! Reads in the source's state topic whether a source topic is a copy, and which of its configs are
-//! truemirror's own. Must not read the configs themselves.
+//! Gives a mirror access to the state topic of its *source* cluster.
+//!
+//! The source can itself be the destination of another mirror, in a chain or after a failover. Its
+//! state topic then tells whether a topic is a copy, and which of its configs are truemirror's
+//! overrides and not the owner's values.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -136,7 +139,7 @@ impl Upstream {
             .is_some_and(|model| model.has_copied_into(topic, topic_id))
     }
 
-    /// The mirror into the source that fills this partition, or may be about to.
+    /// The mirror into the source that is bulk filling this partition, or may be about to.
     pub fn filling(&self, name: &TopicPartition, topic_id: TopicId) -> Option<Arc<str>> {
         let model = self.model()?;
         model.mirrors().into_keys().find(|mirror| {
@@ -166,12 +169,12 @@ impl Upstream {
         self.model().map(|model| *model.watch().borrow())
     }
 
-    /// The owner's values of the configs that a mirror into the source holds for this topic; empty
-    /// if no mirror holds it.
+    /// The owner's values of the configs that a mirror into the source overrides for this topic;
+    /// empty if there is no such mirror.
     ///
-    /// A mirror records these values before it holds a topic, and removes them after it has
-    /// restored the topic. So call this before reading the topic's configs, and again after that
-    /// and [`Self::catch_up`]. Use both results.
+    /// A mirror records these values before it overrides the configs, and removes them after it has
+    /// restored them. So call this before reading the topic's configs, and again after that and
+    /// [`Self::catch_up`]. Use both results.
     pub fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<ConfigChange> {
         let Some(model) = self.model() else {
             return Vec::new();

@@ -1,5 +1,6 @@
-//! Finds out whether the state topic takes writes. A copy needs no write for days, and a stop needs
-//! writes at once. Must not write.
+//! Checks, without writing, whether the state topic would accept writes. Mirroring can run for days
+//! without writing any state, but a switch or failover must write immediately, so problems should
+//! be found in advance.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use truemirror_kafka::network::connection::RequestError;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::error_code::ErrorCode;
 
-/// A smaller `max.message.bytes` does not take the states of a few topics.
+/// A smaller `max.message.bytes` cannot hold the states of even a few topics.
 const SMALLEST_BATCH_BYTES: usize = 16 * 1024;
 
-/// Why the destination refuses writes to the state topic.
+/// Why the destination would reject writes to the state topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unwritable {
     #[error("the brokers reserve the name for an internal topic")]
@@ -33,7 +34,7 @@ pub enum Unwritable {
     SmallBatches,
 }
 
-/// The destination has not responded, so it is unknown whether the state topic takes writes.
+/// The destination has not responded, so it is unknown whether the state topic accepts writes.
 #[derive(Debug, thiserror::Error)]
 pub enum NoResponse {
     #[error("{}", chain(.0))]
@@ -153,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_cause_of_a_refused_write_is_found() {
+    fn detects_each_reason_why_the_state_topic_rejects_writes() {
         use Unwritable::{Denied, FewReplicas, Internal, NoLeader, SmallBatches};
         for (is_internal, rights, in_sync, bytes, wanted) in [
             (false, -1, 2, "1048588", None),

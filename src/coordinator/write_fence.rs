@@ -1,5 +1,6 @@
-//! Reads and writes the records of write fences, which are in the state topics of both clusters.
-//! Must not read or change ACLs.
+//! Looks up the *write fences* that the state topics of both clusters record. A write fence is a
+//! set of ACLs that stops producers from writing to a topic on the standby; a read fence does the
+//! same for consumers. `sync` and `failover` manage the ACLs themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
