@@ -1,4 +1,5 @@
-//! The rule that admits a job to the workers. Must not know the job.
+//! Decides whether a CPU-heavy job, such as recompressing batches, may start on a worker thread. It
+//! needs a free worker and room in the mirror's memory budget.
 
 use truemirror_host::workers;
 
@@ -9,8 +10,8 @@ pub(crate) enum Admission {
     NoMemory,
 }
 
-/// `running` counts the jobs of the same kind. A job that `may_exceed_memory` needs no room. The
-/// callers allow that if no other work would free memory for the job.
+/// `running` counts the jobs of the same kind. With `may_exceed_memory`, a job starts even without
+/// free memory. Callers allow that if no other work would ever free memory for it.
 pub(crate) fn admit(running: usize, may_exceed_memory: bool, has_room: bool) -> Admission {
     if running >= workers::count() {
         Admission::NoWorker

@@ -1,4 +1,5 @@
-//! The notifications that the task of a mirror gets from other tasks. Must not act on them.
+//! The watch channels that wake a mirror's task when something changes outside it: the state topic,
+//! the group membership, or the partition leaders on either cluster.
 
 use std::sync::Arc;
 

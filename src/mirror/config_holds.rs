@@ -1,5 +1,6 @@
-//! Requests from `sync` that it holds the configs of a topic, once for each topic. Must not change
-//! configs.
+//! Asks the `sync` job to *hold* a topic, that is, to apply the config overrides that a destination
+//! topic needs before mirroring can append to it. Tracks the pending requests, so that each topic
+//! is requested only once.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The configuration and the connections of a mirror, and the facts that all of its parts read.
-//! Must not know the parts.
+//! `MirrorParts` is everything that a mirror needs to run: its configuration, both clusters, and
+//! its channels to the rest of the process. `Context` adds the current facts, such as topics and
+//! ownership, and is shared read-only with all components of the mirror.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -40,13 +41,13 @@ pub struct MirrorParts {
     pub source: Cluster,
     /// The cluster that records are copied to.
     pub destination: Cluster,
-    /// The source's health.
+    /// Tracks whether the source is reachable.
     pub source_contact: Arc<Contact>,
     /// The topics to mirror, as `sync` prepares them.
     pub topics: watch::Receiver<Arc<TopicSet>>,
-    /// Asks `sync` to hold the configs of a topic.
+    /// Asks `sync` to apply the config overrides of a topic.
     pub hold: mpsc::Sender<Arc<str>>,
-    /// Takes the status of the partitions.
+    /// Publishes the status of the partitions.
     pub status: watch::Sender<Arc<MirrorStatus>>,
     /// Asks for the observations of the partitions.
     pub observer_requests: ObserverRequests,
@@ -58,8 +59,8 @@ pub struct MirrorParts {
     pub states: Handle,
     /// Tells which partitions this process owns.
     pub group: GroupHandle,
-    /// How long a stop waits if the destination refuses the fence. After this time, a former owner
-    /// that has missed the stop no longer appends.
+    /// How long a stop waits if the destination rejects the fencing record. After this time, a
+    /// former owner that has missed the stop no longer appends.
     pub unfenced_wait: Duration,
     /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
@@ -75,7 +76,7 @@ impl std::fmt::Debug for MirrorParts {
     }
 }
 
-/// Parts get a shared reference, so only the mirror changes it.
+/// Components receive a shared reference, so only the mirror itself changes it.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) name: Arc<str>,

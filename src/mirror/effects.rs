@@ -1,5 +1,6 @@
-//! The outputs of a mirror's parts: requests, timers, and actions for other parts. Must not carry
-//! them out: `lib.rs` does.
+//! The components of a mirror run on one task and never call each other. Instead they add *effects*
+//! to this collector: requests to await, timers, and actions on a partition for another component.
+//! The event loop in `lib.rs` executes them.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -20,7 +21,7 @@ use super::response::{PartitionResponse, Response};
 /// The interval of [`Timer::Tick`].
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 
-/// A timer that is later than this shows that the process has stood still.
+/// A timer that is overdue by more than this shows that the process was suspended.
 const FROZEN: Duration = Duration::from_secs(5);
 
 /// Work on one partition that another part does.
@@ -163,7 +164,8 @@ impl Effects {
         self.next_timer_at().is_some_and(|at| at.elapsed() > FROZEN)
     }
 
-    /// The actions that an action has added come before its successors, as if they were calls.
+    /// Returns actions depth first: those that an action has scheduled run before its successors,
+    /// like nested calls.
     pub(super) fn next_action(&mut self) -> Option<(PartitionKey, PartitionAction)> {
         self.actions.get_mut(self.stacked..)?.reverse();
         self.stacked = self.actions.len().saturating_sub(1);
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_steps_of_a_step_come_before_its_successors() {
+    fn actions_scheduled_by_an_action_run_before_those_queued_after_it() {
         let mut effects = Effects::default();
         let mut order = Vec::new();
         effects.schedule(1, PartitionAction::Copy);
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_goes_alone_wakes_the_task_only_with_its_response() {
+    fn a_single_request_wakes_the_task_only_when_its_response_arrives() {
         let mut effects = Effects::default();
         let wakes = Arc::<Wakes>::default();
         let waker = Waker::from(Arc::clone(&wakes));

@@ -1,4 +1,4 @@
-//! The parts of a mirror for unit tests and simulations. Must not be part of the program.
+//! A ready-made `MirrorParts` for unit tests and simulations: a mirror `m` with one topic `t`.
 
 #![cfg(any(test, feature = "testing"))]
 #![allow(clippy::unwrap_used, reason = "only tests call this code")]
@@ -45,8 +45,8 @@ pub const DESTINATION_TOPIC_ID: TopicId = TopicId([2; 16]);
 /// The other ends of a mirror's channels. They must live as long as the mirror.
 pub type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
 
-/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it
-/// have no responses.
+/// A mirror's parts. Its topic `t` already has its config overrides. Background verification is
+/// off, because most tests would not respond to its requests.
 pub fn parts(
     clusters: BySide<Cluster>,
     partitions: i32,

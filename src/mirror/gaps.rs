@@ -1,5 +1,7 @@
-//! Fills a large gap like a prefix while no group reads the topic: with empty records, which a trim
-//! removes. Must not append or trim.
+//! Fills a large *gap* quickly. A gap is a range of offsets that the source deleted before they
+//! were mirrored. If no consumer group is reading the destination topic, the gap is filled with
+//! empty records, which DeleteRecords (a *trim*) then removes. The same method fills the *prefix*
+//! of a new topic, the offsets before the source's log start offset.
 //!
 //! The stage [`FillStage::Prefix`] is recorded before the first empty record. The partition then
 //! compares both logs again, and fills the prefix that it finds, as any later owner would. The
@@ -92,7 +94,7 @@ fn is_mirroring(partition: &Partition) -> bool {
         && partition.recorded().value().state == PartitionState::Mirroring
 }
 
-/// Repeats the request about a group that keeps a gap slow.
+/// Rechecks the consumer groups while one of them forces a gap to be filled slowly.
 pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
     let gap = partition.gap();
     if gap.reader().is_some_and(is_reading) && gap.is_outdated(now) {
@@ -150,7 +152,7 @@ pub(crate) fn delays_appends(
     match state.trim() {
         Trim::Refused { .. } => return false,
         Trim::InFlight => {}
-        // Empty records must not take the place of records that an election loses.
+        // Empty records must not replace records that a leader election could still lose.
         Trim::Idle if !partition.is_replicated() => {}
         Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Prefix, cx, effects),
         Trim::Idle => effects.schedule(key, PartitionAction::Trim),

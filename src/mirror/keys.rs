@@ -1,4 +1,5 @@
-//! The keys of partitions, fetchers and lanes. Must not know their state.
+//! The identifiers that a mirror uses for its partitions, its fetchers (Fetch loops on the source)
+//! and its lanes (connections to the destination).
 
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::isolation::IsolationLevel;
@@ -6,8 +7,8 @@ use truemirror_kafka::records::isolation::IsolationLevel;
 /// The key of a partition in the mirror's table. A key is never used again.
 pub(crate) type PartitionKey = u64;
 
-/// Goes with a request about a partition. The response is dropped if the partition has another
-/// append machine by then.
+/// Identifies a partition in a request. The response is dropped if the partition's append state
+/// machine has been replaced by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tag {
     pub(crate) key: PartitionKey,
@@ -36,14 +37,14 @@ pub(crate) struct LaneKey {
 }
 
 impl LaneKey {
-    /// The lane for the batches of prefixes and bulk fills. They take a broker long, and the
-    /// records of other topics must not wait for them.
+    /// The lane for the filler batches of prefixes and bulk fills. They take a broker a long time,
+    /// and the records of other topics must not wait for them.
     pub(crate) const fn for_fills(broker: BrokerId) -> Self {
         Self { broker, number: 3 }
     }
 
-    /// The lane for overlapped batches. They must not queue behind a request that waits for the
-    /// followers.
+    /// The lane for batches that are sent while earlier appends are still replicating. They must
+    /// not queue behind a request that waits for the followers.
     pub(crate) const fn for_overlap(broker: BrokerId) -> Self {
         Self { broker, number: 4 }
     }

@@ -1,5 +1,5 @@
-//! The data path of one mirror: fetch from the source, append to the destination. It carries out
-//! the decisions of `domain`. Must not know HTTP or the command line.
+//! The data path of one mirror: it fetches from the source and appends to the destination at the
+//! same offsets. The decision logic is in `domain`; this crate does the I/O.
 //!
 //! ```text
 //! source leader --Fetch--> fetcher --batches--> plan --> queue
@@ -12,8 +12,9 @@
 //! each batch, this task reads a header, computes two checksums and moves a few pointers. Workers
 //! (`host::workers`) decompress and compress.
 //!
-//! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and
-//! actions to `Effects`. No part calls another part: this file routes.
+//! Each component owns its state, takes the partitions as an argument, and adds its requests,
+//! timers and actions to `Effects`. Components never call each other: this file is the event loop
+//! that routes between them.
 
 mod admission;
 mod append;
@@ -78,7 +79,7 @@ use self::status::{Limits, OpenTransactions, Reporter};
 use self::stop::Stops;
 use self::takeovers::Takeovers;
 
-/// When the mirror ends, it awaits the responses in flight for this time. If a response is missing,
+/// How long a mirror that is shutting down waits for responses in flight. If one is still missing,
 /// the next start reads the destination's log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
@@ -99,7 +100,7 @@ struct Mirror {
     memory: Memory,
     changes: Changes,
 
-    // The parts.
+    // The components.
     fetchers: Fetchers,
     appenders: Appenders,
     markers: Markers,
@@ -314,7 +315,7 @@ impl Mirror {
         next_assignment_at
     }
 
-    /// Takes the current topics and the current membership.
+    /// Applies the current topics and the current group membership.
     fn assign(&mut self) {
         self.cx.topics = Arc::clone(&self.cx.parts.topics.borrow_and_update());
         let membership = Arc::clone(&self.changes.membership.borrow_and_update());
@@ -833,8 +834,8 @@ impl Mirror {
             match partition.state() {
                 // The queue to `sync` was full, or the topic came late.
                 State::Aligning { .. } => effects.schedule(partition.key(), PartitionAction::Copy),
-                // A machine gives up a response that never comes, and then may compare its log for
-                // as long as the source is away.
+                // An append machine gives up on a response that never comes, and may then keep
+                // trying to compare its log for as long as the source is unreachable.
                 state if state.goes_on() => {
                     effects.schedule(partition.key(), PartitionAction::Advance)
                 }

@@ -1,6 +1,6 @@
-//! The memory for records between fetch and acknowledged append. Each destination broker has a
-//! share, so that a slow broker does not take the memory of the others. Must not interpret the
-//! bytes.
+//! Accounts for the memory that a mirror's records occupy between the fetch and the acknowledged
+//! append (`limits.memory`). The budget is divided equally among the destination brokers, so that a
+//! slow broker cannot use up the memory of the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -47,7 +47,8 @@ impl Reservation {
         self
     }
 
-    /// For bytes that were made of `origin`'s bytes. They keep its rank.
+    /// For bytes that were derived from those of `origin`. They keep its position in the send
+    /// order.
     pub(crate) fn in_place_of(mut self, origin: &Self) -> Self {
         self.serial = origin.serial;
         self.is_backlog = origin.is_backlog;
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_share_leaves_the_others_theirs() {
+    fn an_exhausted_share_does_not_reduce_the_shares_of_other_brokers() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(1), BrokerId(2), BrokerId(3)]);
         let reservation = memory.reserve_for(BrokerId(1), 40);
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_shrinks_the_shares_and_waits_for_them() {
+    fn a_global_reservation_shrinks_the_shares_and_waits_for_memory_to_be_freed() {
         let mut memory = Memory::new(Arc::new(100.into()));
         memory.set_brokers([BrokerId(1)]);
         let reservation = memory.reserve_for(BrokerId(1), 90);
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn late_bytes_give_a_former_leader_no_share() {
+    fn a_late_response_does_not_give_a_former_leader_a_share() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(2)]);
         let late = memory.reserve_for(BrokerId(1), 10);
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_follow_the_brokers() {
+    fn shares_are_recomputed_when_the_set_of_brokers_changes() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(1)]);
         let reservation = memory.reserve_for(BrokerId(1), 10);

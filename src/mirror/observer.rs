@@ -1,5 +1,6 @@
-//! Lets other tasks ask the data path what it has observed of its partitions. Must not judge the
-//! observations.
+//! A channel through which other tasks ask a mirror's task for its *observations*: facts that only
+//! the process mirroring a partition knows, such as how far the destination is behind in time, and
+//! where a stop has ended it. They are used to estimate data loss.
 
 use std::time::Duration;
 

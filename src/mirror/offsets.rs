@@ -1,5 +1,5 @@
-//! Requests for the starts and ends of logs. Each function sends one request for all partitions of
-//! a broker. Must not interpret the offsets.
+//! Helpers that read the start and end offsets of logs with ListOffsets, batching all partitions
+//! that one broker leads.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,11 +11,10 @@ use truemirror_kafka::network::errors::is_connection_refused;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, EndsResult, LogEnds};
 
-/// A broker that does not respond to such a small request in this time gets it again over a new
-/// connection.
+/// The timeout for these small requests. After it, they are retried on a new connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the source did not say where a log ends.
+/// Why the end offsets of a source log could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoEnds {
     /// The leader refuses connections.

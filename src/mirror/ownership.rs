@@ -1,5 +1,9 @@
-//! Decides whether this process may write a state, append, or send a request that brokers cannot
-//! fence, such as fillers or DeleteRecords. Must not send it.
+//! Prevents a process from writing to partitions that it may no longer own.
+//!
+//! The truemirror processes share partitions through a Kafka group. Heartbeats renew a *lease*, and
+//! a *gap* in the membership means that a rebalance may have been missed. Both are checked before a
+//! state write, an append, or a request that brokers cannot fence, such as fillers or
+//! DeleteRecords.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,9 +13,9 @@ use truemirror_domain::partition::LEASE_GRACE;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::membership::{GroupHandle, Membership, boot_time};
 
-/// The time in the group for which a mirror's knowledge of its partitions holds. It ends when the
-/// process may have missed a generation, because another process may have owned the partitions
-/// then.
+/// One uninterrupted period of group membership, during which a mirror's knowledge of its
+/// partitions is valid. It ends when the process may have missed a generation, because another
+/// process may have owned the partitions then.
 #[derive(Clone, Debug)]
 pub(crate) struct Ownership {
     group: GroupHandle,
@@ -21,13 +25,14 @@ pub(crate) struct Ownership {
     frozen_after: Option<Duration>,
 }
 
-/// The batches that a process may send. A stop leaves no control record that would refuse the
-/// batches of a former owner.
+/// Which batches a process may send. A stop leaves no control record that would make brokers reject
+/// the batches of a former owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendRight {
     /// The process has the lease.
     All,
-    /// The group coordinator is away. A partition may continue its own appends, batch by batch.
+    /// The group coordinator is unreachable. A partition may continue its own appends, batch by
+    /// batch.
     Continue,
     Nothing,
 }
@@ -73,7 +78,7 @@ impl Ownership {
         }
     }
 
-    /// The process has stood still, so it may have missed a stop.
+    /// The process was suspended, so it may have missed a stop.
     pub(crate) fn note_freeze(&mut self) {
         self.frozen_after = self.group.lease().last_contact();
     }

@@ -1,5 +1,5 @@
-//! Holds back the requests of a mirror that has moved more bytes than `max_bytes_per_second`
-//! allows. Must not decide how long.
+//! Enforces `max_bytes_per_second` by delaying a mirror's Fetch or Produce requests. `Pace`
+//! computes the delay, and this file sets the timer.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use truemirror_domain::throughput::rate_limit::Pace;
 
 use super::effects::{Effects, Timer};
 
-/// For this long after a pause, a lag is explained by the limit.
+/// For this long after a delay, the status attributes any lag to the rate limit.
 const EXPLAINS_FOR: Duration = Duration::from_secs(5);
 
 /// The bytes that a mirror has moved. The feeds of a takeover run in another task, and count

@@ -1,4 +1,6 @@
-//! The responses that a mirror waits for, as values. Must not handle them.
+//! The results of everything that a mirror's task waits for: requests to brokers and to the state
+//! topic, and jobs on worker threads. Each future resolves to one `Response`, which the event loop
+//! in `lib.rs` passes to the component that started it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -49,7 +51,7 @@ pub(crate) enum OthersResponse {
     },
 }
 
-/// The end of a request.
+/// The result of a request or a job.
 pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
     Recoded(Recoded),
@@ -123,7 +125,8 @@ pub(crate) enum PartitionResponse {
         end: i64,
         unconfirmed: Result<Option<UnconfirmedOffsets>, Box<ReadError>>,
     },
-    /// The source's log, after the source has refused `offset` as out of range.
+    /// The start and end of the source's log, after the source has rejected `offset` as out of
+    /// range.
     SourceLog {
         offset: i64,
         log: Option<Range<i64>>,
@@ -148,14 +151,15 @@ pub(crate) enum PartitionResponse {
     Undecided(Option<Undecided>),
 }
 
-/// The leader's log has shown the overlapped fillers of a request, or has failed to.
+/// The outcome of control batches that were sent without waiting for replication, as seen from the
+/// leader's log end offset.
 pub(crate) struct DecidedFillers {
     pub(crate) broker: BrokerId,
     pub(crate) outcomes: Vec<(Tag, OverlappedFill)>,
     pub(crate) response: BoxFuture<'static, AnsweredFillers>,
 }
 
-/// The response to overlapped fillers, which frees their connection.
+/// The eventual response to such control batches, which frees their connection.
 pub(crate) struct AnsweredFillers {
     pub(crate) broker: BrokerId,
     pub(crate) connection: u8,

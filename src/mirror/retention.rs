@@ -1,5 +1,6 @@
-//! Manages the log start offset of a copy: fills the offsets before the source's log, deletes the
-//! records that the source has deleted, and detects missed records and tombstones. Must not append.
+//! Keeps the destination's log start offset in line with the source's. It starts filling the
+//! *prefix* (the offsets before the source's log start offset), deletes the records that the source
+//! has deleted (a *trim*), and detects records and tombstones that were removed too early.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -28,13 +29,12 @@ use super::timed_cluster::TimedCluster;
 use crate::append::foreign_writes;
 use crate::offsets::read_several;
 
-/// The pause after a refused DeleteRecords.
+/// The pause after a rejected DeleteRecords request.
 const TRIM_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
-    /// Topics whose first records the destination refuses to delete. The refusal is logged once for
-    /// each topic.
+    /// Topics for which the destination rejects DeleteRecords. This is logged once per topic.
     denied: HashSet<Arc<str>>,
 }
 
@@ -47,7 +47,8 @@ struct Removal {
     clearance: Clearance,
 }
 
-/// Both logs agree up to the machine's cursor, but the source's log may begin above it.
+/// Decides how mirroring begins once both logs agree up to the append position. The source's log
+/// may start after it.
 pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let Some(cursor) = partition.machine().cursor() else {
         return;
@@ -58,7 +59,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
     let is_new = partition.recorded().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
-    // A jump costs the same for any prefix.
+    // A takeover skips a prefix of any size at the same cost.
     let jumps = cx.parts.config.fill.method == Method::Takeover;
     let is_gap = partition.fill_stage() == FillStage::Prefix;
 
@@ -285,7 +286,7 @@ pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut E
     }
 }
 
-/// Takes the bounds of the destination's log. If its start is above the last known start of the
+/// Handles the bounds of the destination's log. If it starts after the last known start of the
 /// source, reads the source's start again.
 pub(crate) fn bounds_read(
     partition: &mut Partition,
@@ -332,8 +333,8 @@ pub(crate) fn compare_starts(
     let logs = partition.logs_mut();
     logs.source_start = logs.source_start.max(source_start.min(Some(start)));
 
-    // The destination's own retention works until the configs are held, which is after the
-    // comparison of both logs.
+    // The destination's own retention applies until the config overrides are set, which happens
+    // after both logs are compared.
     if let Err(missing) = logs.found_start(start)
         && start > partition.newest_turn(cx).removable_below()
     {

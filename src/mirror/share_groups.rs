@@ -1,5 +1,6 @@
-//! Finds the topics that share groups read. A broker locks a whole batch for one worker, so the
-//! lock of a joined batch would expire before its records are done. Must not join batches.
+//! Finds the topics that share groups consume, because their batches must not be merged. A broker
+//! locks a whole batch for one share consumer, so the lock on a large merged batch would expire
+//! before its records are processed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Reads the desired and the recorded states of the partitions from the state topic. Must not act
-//! on them.
+//! Passes changes in the state topic on to a mirror's partitions: the desired state that an
+//! operator has set, and the state recorded for each partition. It reads the in-memory copy of the
+//! topic, and each partition's lifecycle decides what to do.
 
 use std::time::Duration;
 
@@ -56,7 +57,8 @@ impl StateReader {
         }
 
         let topics = model.all_topics(&cx.name);
-        // At these steps the source is quiet, so a partition records the mirror's turn once.
+        // At these steps of a switch the source is idle, so each partition records its history only
+        // once.
         let switch = model
             .switch(&cx.name)
             .filter(|switch| matches!(switch.step, SwitchStep::Commits | SwitchStep::Compare));

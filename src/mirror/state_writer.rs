@@ -1,5 +1,6 @@
-//! Sends the queued states of partitions to their coordinator, and repeats failed writes. Must not
-//! decide a state.
+//! Writes the queued state changes of a mirror's partitions to the state topic, in batches and
+//! through their coordinator. A write is retried while the coordinator is unavailable. If it is
+//! rejected, the current state is read again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl StateWriter {
             return;
         }
 
-        // Read before the ownership is checked, so that the coordinator refuses the writes if the
+        // Read before the ownership is checked, so that the coordinator rejects the writes if the
         // partitions move after the check.
         let generation = cx.parts.group.membership().borrow().generation;
         let mut sent_writes = Vec::new();
@@ -86,7 +87,7 @@ impl StateWriter {
         });
     }
 
-    /// Takes the coordinator's response to a write.
+    /// Handles the coordinator's response to a write.
     pub(crate) fn written(
         &mut self,
         partition: &mut Partition,
@@ -133,7 +134,7 @@ impl StateWriter {
         }
     }
 
-    /// Takes the state that the coordinator has, after it refused a write.
+    /// Handles the coordinator's current state, which was read after a rejected write.
     pub(crate) fn state_read(
         &mut self,
         partition: &mut Partition,

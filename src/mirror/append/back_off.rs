@@ -1,5 +1,6 @@
-//! Times the responses of a destination broker while it takes a backlog. Must not decide how much
-//! the lane may send: `domain::throughput::back_off` does.
+//! Measures how quickly a destination broker responds while the mirror is catching up on a backlog,
+//! so that catch-up can slow down before it hurts other producers. It times the Produce requests of
+//! one connection (a *lane*) and sends pings. `domain::throughput::back_off` computes the limit.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::keys::LaneKey;
 use crate::response::{Produced, Response};
 use crate::timed_cluster::TimedCluster;
 
-/// The pause before a ping. The ping then meets the broker at a random point of its work.
+/// The pause before a ping, so that it reaches the broker at a random point in its work.
 const PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ impl LaneBackOff {
         self.back_off.is_active()
     }
 
-    /// The bytes of backlogs that the next request may have.
+    /// How many bytes of backlog the next request may carry.
     pub(super) fn request_bytes(&self, cx: &Context) -> usize {
         self.back_off.request_bytes(cx.started_at.elapsed())
     }
@@ -43,7 +44,8 @@ impl LaneBackOff {
         self.back_off.sent(backlog_bytes);
     }
 
-    /// Notes the end of a request with a backlog. `producers` can feel the load of the broker.
+    /// Records the completion of a request that carried backlog. `producers` says whether other
+    /// producers are affected by this broker's load.
     pub(super) fn ended(
         &mut self,
         produced: &Produced,
@@ -70,7 +72,8 @@ impl LaneBackOff {
         self.is_pinging = true;
         let TimedCluster { cluster, timeout } = cx.destination();
 
-        // In the mirror's task, the time for joining batches would count as the broker's.
+        // A separate task, because on the mirror's task the time spent merging batches would be
+        // counted as broker latency.
         let mut task = JoinSet::new();
         task.spawn(async move {
             sleep(PAUSE).await;

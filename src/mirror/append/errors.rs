@@ -1,5 +1,6 @@
-//! Turns the failures of an append machine into reasons with a remedy. Must not decide about a
-//! retry.
+//! Handles a failed append to the destination: turns the failure that the partition's append state
+//! machine reports into a reason and a remedy for the operator, and fails the partition. The
+//! partition's lifecycle decides whether to retry.
 
 use std::sync::Arc;
 
@@ -87,8 +88,8 @@ pub(crate) fn failed(
             ("refused", reason, Cause::Passing)
         }
         AppendFailure::TooLarge { .. } => {
-            // The source may have a higher limit by now, which must be held too. If the queue is
-            // full, the next try repeats the request.
+            // The source's `max.message.bytes` may have been raised, so ask `sync` to apply the
+            // config overrides again. If its queue is full, the next attempt repeats the request.
             cx.parts.hold.try_send(Arc::clone(&name.topic)).ok();
             (
                 "refused",
@@ -141,7 +142,7 @@ pub(crate) fn foreign_writer_read(
     );
 }
 
-/// The remedy for operators if the destination refuses a batch with `code`.
+/// The remedy for operators if the destination rejects a batch with `code`.
 fn remedy(code: ErrorCode, tools: &Tools, topic: &str) -> String {
     let text = match code {
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {

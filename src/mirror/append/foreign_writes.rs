@@ -1,5 +1,6 @@
-//! Finds the records of other writers while the source is idle, when no append shows them. Must not
-//! append.
+//! Detects other producers that write to a mirrored topic on the destination while the source is
+//! idle. Normally the next append reveals them by landing at the wrong offset. Without appends, the
+//! only sign is a log end offset beyond what this process has written.
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -13,8 +14,8 @@ use crate::response::{PartitionResponse, Response};
 
 const REMEDY: &str = "stop the program that writes to this topic on the destination";
 
-/// Takes the end of the destination's log. Reads the writer of a record that this process has not
-/// sent.
+/// Checks the destination's log end offset. If it is beyond what this process has sent, reads the
+/// producer ID of the first extra record.
 pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
     let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
         && cx.ownership.owns(partition.name());

@@ -1,5 +1,7 @@
-//! Fills offsets without records: holes with control batches, and a prefix with empty records. Must
-//! not decide which offsets are a hole: `domain::records::plan` does.
+//! Keeps offsets identical where the source has no record to copy. A *hole* (compacted or aborted
+//! records, transaction markers) is filled with control batches, which consumers never see. The
+//! *prefix*, the offsets before the source's log start offset, is filled with empty records.
+//! `domain::records::plan` finds the holes.
 
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ use crate::memory::Memory;
 use crate::partition::{Partition, Queued};
 use crate::{gaps, takeovers};
 
-/// Begins to fill the next hole of a partition, if this process may decide. True for the
+/// Starts filling the next hole of a partition, if this process still owns it. Returns true for the
 /// partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
     // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The
@@ -34,7 +36,8 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
         return false;
     }
 
-    // On its new lane, the machine must read the leader's log again.
+    // The first hole moves the partition to another connection, so the append machine must reread
+    // the leader's log.
     let is_first = partition.destination_mut().add_hole();
     // No comparison would find a filler in place of a record that the source has removed.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;

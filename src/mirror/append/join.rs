@@ -1,5 +1,7 @@
-//! Joins the queued batches of a partition before they are sent: uncompressed batches at once, and
-//! compressed batches on a worker. Must not wait for more of them.
+//! Merges (*joins*) the small queued batches of a partition into one batch before they are sent,
+//! which saves the destination broker work. Uncompressed batches are merged immediately, and
+//! compressed ones are recompressed on a worker thread. Only batches that are already queued are
+//! merged, so there is no linger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +27,12 @@ use crate::response::{Joined, Response};
 /// response, and is below the brokers' default of `max.message.bytes`.
 const JOINED_BYTES: usize = 1024 * 1024;
 
-/// The largest uncompressed batch that is joined. The copy of a larger batch costs about as much as
-/// the broker saves.
+/// The largest uncompressed batch that is joined. Copying a larger one costs about as much as the
+/// broker saves.
 const COPIED_BYTES: usize = 128 * 1024;
 
-/// The largest compressed batch that is joined. The cost follows its size, and the broker's gain
-/// does not.
+/// The largest compressed batch that is joined. The cost grows with its size, but the broker's
+/// savings do not.
 const RECOMPRESSED_BYTES: usize = 8 * 1024;
 
 /// The maximum size of the decompressed records of a job.
@@ -43,8 +45,8 @@ const FEWEST_PLAIN_BYTES: usize = 64 * 1024;
 /// form, and the codec's tables.
 const WORK_FACTOR: usize = 3;
 
-/// The rank of a partition that need not wait for the backlogs of its lane. Other partitions have
-/// the number of their response.
+/// The rank of a partition that need not wait for the backlogs on its connection. Other partitions
+/// are ranked by the serial number of their Fetch response.
 const AT_ONCE: u64 = 0;
 
 fn is_worth_joining(batch: &RawBatch) -> bool {
@@ -81,7 +83,7 @@ fn front(partition: &Partition) -> Option<&Queued> {
     }
 }
 
-/// Puts a joined batch in the place of its `count` batches.
+/// Replaces the first `count` queued batches with the joined batch.
 fn replace(partition: &mut Partition, batch: RawBatch, count: usize, reservation: Reservation) {
     let mut joined = Queued::new(batch, Arc::new(reservation));
     joined.span.batches = u32::try_from(count).unwrap_or(u32::MAX);
@@ -134,8 +136,8 @@ struct NextJob {
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
     stages: FxHashMap<PartitionKey, Stage>,
-    /// The ranks and partitions that wait in each lane. No set is empty. An entry is void if the
-    /// partition's stage differs.
+    /// The waiting partitions of each lane, with their ranks. No set is empty. An entry is stale if
+    /// it does not match the partition's stage.
     waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
     running: usize,
     /// The number of destination brokers with a lane, when the last job began.
@@ -144,9 +146,9 @@ pub(super) struct Joiner {
 }
 
 impl Joiner {
-    /// The batch that a lane sends next, joined if this pays. `None` if the partition waits for a
-    /// worker, whose result lists it again. `is_backlog` tells that the lane serves the partition
-    /// among its backlogs.
+    /// The batch that a lane sends next, joined if that is worthwhile. `None` if the partition is
+    /// waiting for a worker, whose result schedules it again. `is_backlog` says that the lane
+    /// treats the partition as catching up.
     pub(super) fn next(
         &mut self,
         partition: &mut Partition,
@@ -467,7 +469,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn compressed_batches_go_alone_without_memory_or_after_a_dropped_queue() {
+    async fn compressed_batches_are_not_joined_without_memory_or_after_the_queue_is_dropped() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let queue_two = |harness: &mut Harness| {
@@ -489,7 +491,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_are_joined_up_to_a_hole_if_there_is_memory() {
+    async fn batches_are_joined_up_to_the_next_hole_if_memory_is_available() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         for _ in 0..3 {
@@ -508,7 +510,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_are_joined_only_where_this_pays() {
+    async fn only_batches_below_the_size_limit_of_their_codec_are_joined() {
         for (codec, bytes, batches) in [
             (Codec::None, 130_000, 2),
             (Codec::None, 140_000, 1),

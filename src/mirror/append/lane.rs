@@ -1,5 +1,6 @@
-//! A lane: one connection to a destination broker, and the partitions that wait for it. Must not
-//! build a request.
+//! A *lane* is one connection for Produce requests to a destination broker, plus the queue of
+//! partitions that are waiting to send on it. Partitions that are caught up go before those with a
+//! backlog. This file manages the connection and that order; `produce` builds the requests.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -33,9 +34,9 @@ pub(super) struct ProduceLane {
     replicating: usize,
     /// Partitions that may have something to send.
     listed: VecDeque<PartitionKey>,
-    /// Such partitions that have a backlog. They come last, and only as fast as `back_off`
-    /// allows. The oldest response of the source is appended first, because its memory is free only
-    /// after its last batch.
+    /// Like `listed`, for partitions with a backlog. They come last, and only as fast as `back_off`
+    /// allows. The oldest Fetch response is appended first, because its memory is freed only after
+    /// its last batch.
     behind: BTreeSet<(u64, PartitionKey)>,
     back_off: LaneBackOff,
 }
@@ -111,8 +112,9 @@ impl ProduceLane {
             .or_else(|| Some(self.behind.pop_first()?.1))
     }
 
-    /// With acks=1, the broker reads nothing more from the lane for holes while a request waits for
-    /// the followers. The next batches share one request behind it.
+    /// Whether another request may be sent. While a request waits for the followers, the broker
+    /// reads nothing more from its connection. So with acks=1, the lane for partitions with holes
+    /// holds back its next batches and sends them in one request afterwards.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
         // An overlapped batch must not queue up in the connection, where it can no longer be
         // cancelled.
@@ -194,8 +196,8 @@ impl ProduceLane {
         self.notice_loss();
     }
 
-    /// After a lost connection, even an idle connection, the lane's partitions resume before they
-    /// send anything again.
+    /// After any lost connection, even an idle one, the lane's partitions recheck the leader's log
+    /// before they send again.
     fn notice_loss(&mut self) {
         let lost = self
             .connection

@@ -1,5 +1,6 @@
-//! Follows the leaders of the destination: a partition resumes at each new leader. Must not send a
-//! request.
+//! Handles leader changes on the destination. Appends in flight to the old leader may or may not
+//! have been written, so a partition *resumes*: it reads where the new leader's log ends, and
+//! continues from there.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::context::Context;
 use crate::effects::{Effects, Timer};
 use crate::partition::{Partition, Partitions};
 
-/// After a change of leaders, the old leader's responses are awaited for this time.
+/// How long to wait for the old leader's responses after a leader change.
 const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
 
 pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {

@@ -1,6 +1,9 @@
-//! Writes control batches, with one request for all waiting partitions of a destination broker. New
-//! batches wait for the next request. Wide holes have a connection of their own, so that a small
-//! hole never waits for them. Must not decide which batches are written.
+//! Fills holes on the destination with control batches, using WriteTxnMarkers requests. Each
+//! control batch takes up one offset and is invisible to consumers, so the next record gets the
+//! same offset as on the source.
+//!
+//! All waiting partitions of a broker share one request, and new batches wait for the next one.
+//! Wide holes use a separate connection, so that they never delay a small hole.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -104,8 +107,9 @@ impl Markers {
     }
 
     /// Sends the next request of each lane that has none in flight. Control batches have no
-    /// sequence, so the broker cannot refuse an outdated batch. Therefore the batches of replaced
-    /// machines are dropped, and all batches if another process may own the partitions.
+    /// sequence number, so the broker cannot reject an outdated one. Batches of replaced append
+    /// machines are therefore dropped here, and so are all batches if another process may own the
+    /// partitions.
     pub(crate) fn send(
         &mut self,
         partitions: &mut Partitions,
@@ -210,7 +214,8 @@ async fn write(
     Response::Filled(lane, tags.zip(responses).collect())
 }
 
-/// The outcome of a request that got no response. No retry helps if the broker lacks the request.
+/// The outcome of a request without a response. Retrying is pointless if the broker does not
+/// support the API.
 fn without_response(error: &RequestError) -> FillResponse {
     match error {
         RequestError::UnsupportedVersion(_) => {
@@ -220,7 +225,7 @@ fn without_response(error: &RequestError) -> FillResponse {
     }
 }
 
-/// The request leaves out fillers whose permit has ended.
+/// Builds the request, without the fillers whose permit has been revoked.
 pub(super) fn request<'f>(sent: impl IntoIterator<Item = &'f Fillers>) -> WriteTxnMarkersRequest {
     let permitted = sent
         .into_iter()
@@ -243,9 +248,9 @@ pub(super) fn request<'f>(sent: impl IntoIterator<Item = &'f Fillers>) -> WriteT
     }
 }
 
-/// Sorts a response by the partitions that were sent. The broker gives one result for each producer
-/// id and partition, however many markers there were. For a partition that the response leaves out,
-/// the outcome is unknown.
+/// Matches the response to the partitions that were sent. The broker returns one result per
+/// producer ID and partition, however many markers there were. The outcome is unknown for a
+/// partition that is missing from the response.
 pub(super) fn responses<'f>(
     sent: impl IntoIterator<Item = &'f Fillers>,
     response: &WriteTxnMarkersResponse,
@@ -256,7 +261,7 @@ pub(super) fn responses<'f>(
         for topic in &marker.topics {
             for partition in &topic.partitions {
                 let place = (marker.producer_id, &*topic.name, partition.partition_index);
-                // An error counts more than a success for the same partition.
+                // An error takes precedence over a success for the same partition.
                 let code = codes.entry(place).or_insert(ErrorCode::NONE);
                 if code.is_none() {
                     *code = partition.error_code;
@@ -372,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_without_the_request_is_a_permanent_failure() {
+    fn a_broker_without_write_txn_markers_is_a_permanent_failure() {
         let api = "WriteTxnMarkers";
         let lacking = RequestError::UnsupportedVersion(UnsupportedVersion {
             api,
@@ -399,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_no_fillers_whose_permit_has_ended() {
+    fn a_request_omits_fillers_whose_permit_was_revoked() {
         let outdated = Fillers {
             permit: Permits::default().issue(&owner_of(0)),
             ..fillers(0, 3)

@@ -1,5 +1,8 @@
-//! The destination side of a mirror: sends the queued batches over the lanes of their leaders, and
-//! passes the responses to the append machines. Must not fetch, nor decide where a batch belongs.
+//! The producer side of a mirror: sends each partition's queued batches to its leader on the
+//! destination, over one of that broker's connections (*lanes*).
+//!
+//! Each partition has an *append machine* (`domain::append`), a state machine that makes sure that
+//! every batch lands at its source offset. This module does the I/O and feeds it the responses.
 
 mod back_off;
 mod errors;
@@ -301,7 +304,8 @@ fn take_outcome(
 ) {
     let metrics = &cx.parts.metrics;
     match outcome.response {
-        // The joined batches go one by one next. The batch at fault is refused again, and counted.
+        // The joined batches are retried one by one. The faulty one is then rejected again, and
+        // counted.
         Response::Refused(_) if sent.is_joined => {
             let message = outcome.message.as_deref().or_else(|| outcome.code.name());
             bulk::refused(partition, message.unwrap_or("unknown error"), cx);

@@ -1,5 +1,6 @@
-//! Looks for other producers at the destination while the mirror appends a backlog. Must not decide
-//! whether there are any: `domain::throughput::other_producers` does.
+//! Detects whether other producers write to a destination broker while the mirror is catching up,
+//! because catch-up then backs off to protect their latency. It samples the high watermarks of
+//! partitions that are not mirrored, and `domain::throughput::other_producers` interprets them.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::offsets::read_offsets;
 use crate::response::{OthersResponse, Response};
 use crate::timed_cluster::TimedCluster;
 
-/// Sends the requests that are due. Returns the producers that can feel the load of `broker`.
+/// Sends the requests that are due. Returns whether other producers are affected by the load on
+/// `broker`.
 pub(super) fn search(
     others: &mut OtherProducers,
     broker: BrokerId,

@@ -1,9 +1,10 @@
-//! Writes control batches whose responses nobody waits for: the leader's log end shows when they are
-//! appended. Must not decide which partitions overlap.
+//! Fills holes with control batches without waiting for their replication (an *overlap*), for
+//! partitions that would otherwise fall behind. WriteTxnMarkers responds only once the followers
+//! have the batches, so this polls the leader's log end offset to see when they are appended.
 //!
 //! A broker reads nothing from a connection while a request waits for the followers. So each
-//! unanswered request has its own connection, and all waiting partitions of a broker share the
-//! next request.
+//! pending request has its own connection, and all waiting partitions of a broker share the next
+//! request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -26,7 +27,7 @@ use crate::partition::{Partition, Partitions};
 use crate::response::{AnsweredFillers, DecidedFillers, Response};
 use crate::timed_cluster::TimedCluster;
 
-/// The most unanswered requests at one broker.
+/// The maximum number of pending requests per broker.
 const CONNECTIONS: u8 = 8;
 
 /// The first or second read of the log end usually shows the control batches. After this many, the
@@ -174,7 +175,8 @@ fn decide(partition: &mut Partition, outcome: OverlappedFill, cx: &Context, effe
     partition.drive(effects, |machine| machine.fillers_decided(outcome));
 }
 
-/// Sends one request over the connection with this `number`, and ends when its holes are decided.
+/// Sends one request over the connection with this `number`, and returns once each hole has an
+/// outcome.
 async fn write(
     destination: TimedCluster,
     broker: BrokerId,

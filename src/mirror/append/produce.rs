@@ -1,5 +1,6 @@
-//! Builds the Produce requests of a lane, sends them, and sorts their responses. Must not decide
-//! where a batch belongs: the append machine of its partition does.
+//! Builds the Produce requests for one connection to a destination broker (a *lane*), sends them,
+//! and matches the responses to the batches. Each partition's append state machine decides whether
+//! its next batch may be sent, and with which producer epoch and sequence number.
 
 use std::sync::Arc;
 
@@ -33,8 +34,8 @@ use crate::response::{BatchOutcome, Produced, Response, SentBatch};
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
-/// A request of the lane for fills takes no further batch above this many offsets. With its last
-/// batch it has at most twice as many.
+/// On the lane for fillers, a request takes no further batch once it covers this many offsets. With
+/// its last batch, it covers at most twice as many.
 const FILL_OFFSETS: i64 = 200_000;
 
 /// The next requests of a lane, while they are put together.
@@ -70,7 +71,8 @@ pub(super) fn draft(
     let now_ms = (cx.parts.wall_clock_ms)();
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
     let append_right = cx.ownership.append_right();
-    // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
+    // A broker validates every record, so the time that fillers take depends on their number, not
+    // their size.
     let is_for_fills = lane.key() == LaneKey::for_fills(broker);
     let is_throttled = lane.is_throttled();
     let has_admitted_batch = |partition: &Partition| {
@@ -275,7 +277,7 @@ impl Request {
             return 0;
         }
 
-        // A connection ends when a request misses its deadline.
+        // A request timeout closes the connection.
         let timeout = if lane.key().is_for_overlap() {
             DEADLINE
         } else {
@@ -318,8 +320,8 @@ impl Request {
     }
 }
 
-/// Sorts a response by the batches that were sent. A partition that the response leaves out has an
-/// unknown outcome.
+/// Matches the response to the batches that were sent. The outcome is unknown for a partition that
+/// is missing from the response.
 fn outcomes_by_batch(
     sent: Vec<SentBatch>,
     response: ProduceResponse,

@@ -1,6 +1,6 @@
-//! Reads the ends of the destination's logs and the state of our producers. There is one request
-//! for each broker, so that a thousand partitions cost a few requests. Must not interpret the
-//! responses.
+//! Reads log end offsets, high watermarks and truemirror's own producer state from the destination,
+//! which the partitions need to know where to continue appending. Queries are batched into one
+//! request per broker, so that a thousand partitions cost only a few requests.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -158,8 +158,8 @@ impl Reads {
     }
 }
 
-/// Returns the end if it counts. A deposed leader may not know its successor, and control batches
-/// go to the successor, whose log may differ.
+/// Returns the log end offset, if it was read from the current leader. A deposed leader may not
+/// know about its successor, and control batches go to the successor, whose log may differ.
 pub(crate) fn log_end_read(
     partition: &mut Partition,
     end: Option<EndRead>,

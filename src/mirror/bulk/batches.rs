@@ -1,5 +1,8 @@
-//! Puts a batch with fillers in the place of the holes and batches at the front of a queue, and
-//! holds back the entries that a bulk fill does not admit yet. Must not send a batch.
+//! Prepares the next batch of a partition during a *bulk fill*, which fills the holes of a
+//! compacted topic with keyless records (*fillers*) that the log cleaner removes later.
+//!
+//! It replaces the holes and batches at the front of the queue with one batch that includes the
+//! fillers, and holds back the entries that the fill does not allow yet. `append` sends the batch.
 
 use std::sync::Arc;
 
@@ -25,7 +28,7 @@ pub(crate) enum FrontAction {
     Append,
     /// The lane comes back to the partition with its next request.
     Postpone,
-    /// The lane leaves the partition out. A response or the next tick lists it again.
+    /// The lane skips the partition. A response or the next tick schedules it again.
     Skip,
 }
 
@@ -85,17 +88,17 @@ pub(crate) fn prepare_front(
 
     let reservation = Arc::new(memory.reserve_for(broker, filled.batch.bytes.len()));
     let mut queued = Queued::new(filled.batch, reservation);
-    // The append machine blames a record if a single batch is refused, and fails the partition. So
-    // a batch with fillers always counts as several.
+    // If a single source batch is rejected, the append machine blames a record and fails the
+    // partition. So a batch with fillers always counts as several.
     queued.span.batches = filled.batches.max(2);
     queued.fillers = filled.fillers;
     partition.queue_mut().replace_front(queued);
     FrontAction::Append
 }
 
-/// The number of entries that the next batch can have. They end with a batch of the source, or with
-/// the last hole of the fill behind such a batch. So a record follows or accompanies all fillers,
-/// and the cleaner leaves no empty batch at the end of a segment.
+/// The number of queue entries that the next batch can cover. They end with a source batch, or with
+/// the fill's last hole after such a batch. So a record follows or accompanies all fillers, and the
+/// cleaner leaves no empty batch at the end of a segment.
 fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
     let mut count = 0;
     for (index, entry) in partition.queue().entries().take(MAX_ENTRIES).enumerate() {
@@ -144,7 +147,7 @@ fn close_segment(
     FrontAction::Skip
 }
 
-/// The destination has refused a batch that may have fillers.
+/// The destination has rejected a batch that may contain fillers.
 pub(crate) fn refused(partition: &mut Partition, message: &str, cx: &Context) {
     if partition.bulk_mut().refused(message) {
         let name = partition.name();

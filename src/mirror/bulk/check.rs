@@ -1,5 +1,9 @@
-//! Looks for an obstacle before the bulk fills of a topic: anything that would leave fillers in a
-//! log. Must not begin a fill.
+//! Checks whether a *bulk fill* is safe before it starts.
+//!
+//! A bulk fill keeps the offsets of a compacted topic identical by writing keyless records
+//! (*fillers*) into its holes, and relies on the destination's log cleaner to remove them. Anything
+//! that would leave fillers in the log is a blocker. Otherwise the check returns each partition's
+//! *horizon*: the latest timestamp that a segment with fillers may contain.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,20 +25,21 @@ use crate::keys::Tag;
 use crate::response::BulkResponse;
 use crate::timed_cluster::TimedCluster;
 
-/// The partitions of a topic whose horizons are searched at the same time.
+/// How many partitions of a topic have their horizons looked up concurrently.
 const AT_ONCE: usize = 16;
 
-/// A partition whose first response has shown that a bulk fill is worthwhile.
+/// A partition whose first Fetch response had enough holes to make a bulk fill worthwhile.
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) tag: Tag,
     pub(super) name: TopicPartition,
-    /// The brokers whose cleaners are to be checked.
+    /// The brokers whose log cleaners must be checked.
     pub(super) replicas: Vec<BrokerId>,
 }
 
-/// The obstacle that this process knows without a request. The cleaners of the `stuck` brokers have
-/// left fillers.
+/// Returns a blocker that is known without any request: the configuration excludes a topic config
+/// that the fill needs, or a replica is on one of the `stuck` brokers, whose cleaners have failed
+/// to remove earlier fillers.
 pub(super) fn known_obstacle(
     replicas: &[BrokerId],
     stuck: &BTreeSet<BrokerId>,
@@ -50,7 +55,8 @@ pub(super) fn known_obstacle(
     ))
 }
 
-/// The horizon or the obstacle of each candidate. `topic_stage` is `None` while no fill runs.
+/// Returns the horizon or a blocker for each candidate. `topic_stage` is the stage of the topic's
+/// running fill, or `None` if there is none.
 pub(super) fn check(
     topic: Arc<str>,
     candidates: Vec<Candidate>,
@@ -114,7 +120,8 @@ async fn check_times(
         return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));
     }
 
-    // Records that the copy has already can be in the segment that gets fillers.
+    // Records that are already on the destination can share a segment with the fillers, so none of
+    // them may be newer than the horizon.
     let later_record = look_up(
         clusters.destination,
         name,

@@ -1,5 +1,9 @@
-//! Has workers encode the batches of bulk fills, and keeps each result until a lane takes it. Must
-//! not change a queue.
+//! Encodes the batches of a *bulk fill* on worker threads.
+//!
+//! A bulk fill keeps the offsets of a compacted topic identical by writing keyless records
+//! (*fillers*) into its holes, which the log cleaner removes later. Each job turns the first
+//! entries of a partition's queue into one batch of records and fillers. The result is kept here
+//! until the next Produce request takes it; `batches` then puts it into the queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,14 +30,14 @@ fn part(entry: &Entry) -> Part {
     }
 }
 
-/// The state of a partition's next batch.
+/// How far the encoding of a partition's next batch has progressed.
 #[derive(Debug)]
 pub(super) enum Encoding {
-    /// No worker or no memory is free.
+    /// The job cannot start, because no worker or not enough memory is available.
     Waiting,
-    /// The end of the job lists the partition again.
+    /// A worker is encoding the batch. The partition is scheduled again when it finishes.
     Running,
-    /// The result of [`fill`].
+    /// The job has finished, with this result of [`fill`].
     Done(Option<Filled>),
 }
 
@@ -51,23 +55,24 @@ impl FillerBatch {
         matches!(self.encoding, Encoding::Running)
     }
 
-    /// False if the queue was dropped since the job began, and does not have the same records
-    /// again.
+    /// Whether the queue still starts with the entries that this job encoded. The queue may have
+    /// been dropped and fetched again in the meantime.
     fn is_current(&self, partition: &Partition) -> bool {
         let mut queued = partition.queue().entries().map(part);
         (self.parts.iter()).all(|part| queued.next().as_ref() == Some(part))
     }
 }
 
-/// The jobs of a mirror. Each destination broker has its own limit, so results that wait for a slow
-/// broker delay no other broker.
+/// The encoding jobs of a mirror, at most one per partition. They are limited per destination
+/// broker, so results that are waiting for a slow broker do not delay the others.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
     jobs: BTreeMap<PartitionKey, FillerBatch>,
 }
 
 impl Encoder {
-    /// Takes the batch for the first `entries` of the partition's queue, or starts its job.
+    /// Returns the finished batch for the first `entries` of the partition's queue, or starts a job
+    /// to encode it.
     pub(super) fn next(
         &mut self,
         partition: &Partition,
@@ -111,7 +116,7 @@ impl Encoder {
             Response::Encoded(key, Box::new(ended.and_then(|(filled, _)| filled)))
         });
 
-        // Long polls keep their memory.
+        // Leave enough memory for the long-polling Fetch requests of other partitions.
         let spare_bytes = (memory.free_bytes(broker)).saturating_sub(2 * memory.poll_bytes());
         let job = FillerBatch {
             broker,
@@ -136,8 +141,8 @@ impl Encoder {
         }
     }
 
-    /// Frees the results of partitions that cannot append them now, so that other partitions can
-    /// start a job.
+    /// Discards finished batches that their partitions cannot append now, so that other partitions
+    /// can start a job.
     pub(crate) fn drop_unused(&mut self, partitions: &Partitions) {
         self.jobs.retain(|key, job| {
             job.is_running()
@@ -214,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_result_without_a_fill_is_freed_and_a_running_job_is_not() {
+    async fn a_finished_job_is_dropped_when_no_bulk_fill_needs_it_but_a_running_one_is_kept() {
         let mut harness = Harness::new();
         let mut encoder = Encoder::default();
         let key = harness.mirroring(10);

@@ -1,6 +1,10 @@
-//! The bulk fill of holes in the first copy of a compacted topic: sends the requests of
-//! [`Bulk`](truemirror_domain::partition::Bulk), and passes it their responses. Must not decide,
-//! nor change a config: the mirror's coordinator derives the configs from the recorded stages.
+//! Runs the *bulk fill* that speeds up the initial copy of a compacted topic. Its holes are filled
+//! with keyless records (*fillers*) while compaction is off, and the log cleaner then removes them.
+//!
+//! The state machine [`Bulk`](truemirror_domain::partition::Bulk) decides the stages. This module
+//! sends its requests: it *checks* that a fill is safe, *observes* whether the brokers have applied
+//! a stage's topic configs, and *scans* the replicas for remaining fillers. The mirror's
+//! coordinator changes the configs, based on the recorded stages.
 
 mod batches;
 mod check;
@@ -307,7 +311,7 @@ fn warn_of_obstacle(partition: &Partition, cx: &Context) {
     );
 }
 
-/// Names the remains of a fill that a stop cannot remove. `stage` is the next stage.
+/// Warns about what a stopped fill leaves behind. `stage` is the next stage.
 fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     let mirror = &cx.name;
     let name = partition.name();

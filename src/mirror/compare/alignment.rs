@@ -1,5 +1,7 @@
-//! Compares both logs before a partition appends, a few partitions at a time. Must not decide
-//! whether they agree: `verify::alignment` does.
+//! Schedules the *alignment* of each partition: before it appends, the destination's log is
+//! compared with the source's, to make sure that mirroring continues a matching log. Only a few
+//! partitions are compared at a time. `verify::alignment` does the comparison, and this file passes
+//! the result to the partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
@@ -133,7 +135,8 @@ impl Aligner {
         }
     }
 
-    /// `partition` is missing if its machine has been replaced.
+    /// Handles the result of a comparison. `partition` is `None` if its append machine has been
+    /// replaced since.
     pub(crate) fn aligned(
         &mut self,
         pair: FetcherKey,
@@ -180,7 +183,8 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     ))
 }
 
-/// Reads the ends of all logs together. Each comparison then goes on alone.
+/// Reads the start and end offsets of all these logs together. Each comparison then continues
+/// independently.
 fn send_together(
     pair: FetcherKey,
     requests: Vec<(Tag, Request)>,

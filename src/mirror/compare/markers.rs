@@ -1,9 +1,9 @@
-//! Keeps a copy from continuing a log in which a transaction of the destination's own clients has
-//! not ended. Must not compare records.
+//! Delays mirroring into a partition while one of the destination's own clients still has an open
+//! transaction on it, for example before a failback.
 //!
-//! A transaction that has added a partition and written no record leaves no trace in the log, so
-//! both logs can be equal. Its marker would land among the copied records, and move those behind it
-//! to wrong offsets. After the marker, a comparison finds the difference as usual.
+//! A transaction that has added a partition but written no record leaves no trace in the log, so
+//! both logs can look equal. Its marker would land among the copied records, and shift all later
+//! ones to wrong offsets. Once the marker is written, a comparison finds the difference as usual.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +26,14 @@ pub(super) type Markers = Result<Arc<[PendingMarker]>, TransactionsError>;
 
 type Lookup = Shared<BoxFuture<'static, Markers>>;
 
-/// The latest request to the destination's coordinators.
+/// The latest request to the destination's transaction coordinators.
 #[derive(Debug, Default)]
 pub(super) struct Coordinators {
     latest: Option<(Instant, Lookup)>,
 }
 
 impl Coordinators {
-    /// The response that comparisons beginning now go by.
+    /// The lookup that comparisons starting now should use.
     pub(super) fn ask(&mut self, destination: &Cluster) -> Lookup {
         if let Some((asked_at, lookup)) = &self.latest
             && asked_at.elapsed() < SHARED_FOR
@@ -49,8 +49,8 @@ impl Coordinators {
     }
 }
 
-/// True if the copy is about to continue a log that clients have used since an earlier turn. A
-/// stop never waits for their transactions.
+/// True if mirroring is about to continue a log that clients have used since it was last mirrored.
+/// A stop never waits for their transactions.
 pub(super) fn follows_clients(request: &Request) -> bool {
     request.common.fact.is_some() && request.common.adopted_below.is_none() && !request.is_stopping
 }

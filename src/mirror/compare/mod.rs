@@ -1,5 +1,6 @@
-//! Compares copies with their source: before the first append, and in the background. Must not
-//! repair a difference.
+//! Compares mirrored partitions with their source: once before the first append (`alignment`), and
+//! by sampling in the background (`verification`). A difference fails the partition; `sync` does
+//! any repair.
 
 mod alignment;
 mod markers;

@@ -1,5 +1,9 @@
-//! Looks for unconfirmed offsets at the end of a copy, before it is compared or stopped. Must not
-//! need the source.
+//! Checks the end of a destination log for *unconfirmed* offsets before it is compared or stopped.
+//!
+//! To go faster, some appends are sent without waiting for earlier ones to replicate. If two leader
+//! elections happen while such an append is in flight, it can land at the wrong offset. This file
+//! finds the offsets that may be affected. It reads only the destination, so it also works in a
+//! failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +25,7 @@ use crate::offsets::READ_TIMEOUT;
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
 
-/// The most reads at one broker. Each holds a batch.
+/// The maximum number of concurrent reads per broker. Each holds a batch in memory.
 const AT_ONCE: usize = 8;
 
 #[derive(Debug, Default)]

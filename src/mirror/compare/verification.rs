@@ -1,6 +1,6 @@
-//! Compares records of mirrored partitions with the source while the mirror works. A few partitions
-//! run at a time, and the partition that has waited longest comes first. Must not repair anything:
-//! a partition with a difference becomes FAILED.
+//! Background verification: compares samples of mirrored records with the source while mirroring
+//! runs. A few partitions are compared at a time, starting with the one that has waited longest. If
+//! a second read confirms a difference, the partition becomes FAILED.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Verifier {
         self.allowance.earn(new_bytes, cx.parts.verify.percent);
     }
 
-    /// Begins comparisons that are due or affordable.
+    /// Starts the comparisons that are due, or that the read budget allows.
     pub(crate) fn send(
         &mut self,
         partitions: &mut Partitions,
@@ -238,7 +238,7 @@ mod tests {
     use crate::tests::Harness;
 
     #[tokio::test(start_paused = true)]
-    async fn a_difference_outlasts_a_second_read_that_fails() {
+    async fn a_suspected_difference_is_remembered_when_the_second_read_fails() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let different = || Outcome::Different(Difference::default());

@@ -1,6 +1,6 @@
-//! Fetches partitions that are behind, one after the other and on connections of their own. So the
-//! long poll of all other partitions stays small and quick. Must not choose the sizes of requests:
-//! `domain::throughput::fetch_sizes` does.
+//! Fetches the partitions that are lagging, in turns and on separate connections, so that the long
+//! poll for all other partitions stays small and fast. A partition has a *backlog* if its records
+//! did not fit into the long poll's response. `domain::throughput::fetch_sizes` sizes the requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -75,7 +75,8 @@ impl Backlog {
         self.idle.push(link);
     }
 
-    /// Learns the distance from any request of the fetcher. A failed request has no `outcome`.
+    /// Updates the latency estimate from any request of the fetcher. A failed request has no
+    /// `outcome`.
     pub(super) fn measure(
         &mut self,
         outcome: Option<&FetchOutcome>,
@@ -98,7 +99,7 @@ impl Backlog {
         }
     }
 
-    /// Takes over the partitions for which a long poll has left records behind. The smallest
+    /// Takes over the partitions whose records did not all fit into a long poll. The smallest
     /// backlog is fetched first.
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
         let polled = polled.iter().filter_map(|entry| partitions.get(entry.key));

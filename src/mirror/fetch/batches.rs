@@ -1,5 +1,6 @@
-//! Takes the batches of a response into the queue of their partition: as they are, by way of a
-//! worker, or as holes. Must not fetch.
+//! Moves the batches of a Fetch response into their partition's queue. A batch is queued unchanged,
+//! or re-encoded by a worker first. Offsets without a visible record, such as aborted records and
+//! transaction markers, are queued as *holes*, which are filled on the destination.
 
 use std::fmt;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ pub(super) fn enqueue(
     failure.map_or(Ok(()), |failure| Err(QueueError::Plan(failure)))
 }
 
-/// Takes damaged data in a response: the partition is fetched again, or blocked at this offset.
+/// Handles corrupt data in a response: the partition is fetched again, or blocked at this offset.
 pub(super) fn take_damage(
     partition: &mut Partition,
     error: &BatchError,

@@ -1,5 +1,8 @@
-//! The source side of a mirror: assigns partitions to fetchers, and sends their Fetch requests.
-//! Must not append.
+//! The consumer side of a mirror: sends Fetch requests to the source and queues the batches.
+//!
+//! A *fetcher* serves the partitions that share a source leader and a destination leader. It keeps
+//! one long poll open for the partitions that are caught up, and sends separate requests for those
+//! with a *backlog*, whose records did not fit into the long poll's response.
 
 mod backlog;
 mod batches;
@@ -34,7 +37,7 @@ use super::partition::{Entry, Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{FetchEnd, Recoded, Requested};
 
-/// The pause of a fetcher after an early response that brought nothing.
+/// How long a fetcher pauses after an early, empty response.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The wait of a long poll that leaves out a partition with a full queue or a backlog. The
@@ -498,8 +501,8 @@ impl Fetchers {
     }
 }
 
-/// Notes for which partitions the source has responded. The response of a fetch session leaves out
-/// partitions with nothing new.
+/// Records for which partitions the source has responded. An incremental fetch response omits
+/// partitions without new data.
 fn note_contact(
     outcome: &FetchOutcome,
     requested: &[Requested],
@@ -516,9 +519,9 @@ fn note_contact(
         matching.map(|fetched| &fetched.partition).collect()
     };
 
-    // A broker that refuses all partitions may belong to another cluster. Such a response does not
-    // show that the source is reachable. OFFSET_OUT_OF_RANGE does: only the leader of the partition
-    // knows its offsets.
+    // A broker that rejects all partitions may belong to another cluster, so such a response does
+    // not show that the source is reachable. OFFSET_OUT_OF_RANGE does, because only the leader of a
+    // partition knows its offsets.
     let unknown = names_where(|fetched| {
         ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&fetched.error_code)
     });

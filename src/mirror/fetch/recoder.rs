@@ -1,5 +1,8 @@
-//! Has workers encode the batches of a response again, and puts the result into the partition's
-//! queue. Must not decide which batches need it: `domain::records::plan` does.
+//! Re-encodes fetched batches on worker threads, and queues the results in offset order.
+//!
+//! Most batches are copied byte for byte. A batch must be re-encoded (*recoded*) if it lacks some
+//! offsets, for example after compaction, or if the source broker set its timestamps.
+//! `domain::records::plan` decides which batches need it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -117,8 +120,8 @@ pub(super) struct Recoder {
 }
 
 impl Recoder {
-    /// Takes the parts from the partition's next offset on. Its queue keeps their place, and the
-    /// next fetch continues behind them.
+    /// Creates jobs for the parts, which start at the partition's next offset. The queue reserves
+    /// their position, and the next fetch continues after them.
     pub(super) fn add(
         &mut self,
         partition: &mut Partition,
@@ -417,7 +420,7 @@ mod tests {
         harness.job_result()
     }
 
-    /// Each entry as the offset behind it and whether it has records.
+    /// Each entry as its end offset and whether it has records.
     fn shape(harness: &mut Harness, key: PartitionKey) -> Vec<(i64, bool)> {
         let entries = harness.partition(key).queue().entries();
         entries
@@ -478,7 +481,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_that_exceeds_its_room_gets_a_second_job() {
+    async fn a_batch_that_decompresses_beyond_its_memory_limit_is_retried_in_a_second_job() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let first = fetched(&mut harness, key, vec![batch(10, &[11], 1 << 20)]).unwrap();
@@ -490,7 +493,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_behind_an_unreadable_batch_is_queued() {
+    async fn nothing_after_an_unreadable_batch_is_queued() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let mut damaged = batch(11, &[12], 1);

@@ -1,5 +1,6 @@
-//! Handles the response to a Fetch for one partition: records, errors, a replaced log, or nothing.
-//! Must not send a Fetch.
+//! Handles one partition's part of a Fetch response from the source. It queues the records, or
+//! deals with an error, a diverging leader epoch (the source's log was truncated or replaced), or
+//! an empty response where records were expected.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ use crate::partition::Partition;
 use crate::response::PartitionResponse;
 use crate::timed_cluster::TimedCluster;
 
-/// The pause between two fetches of the fillers of another mirror. Each fetch decompresses a large
-/// batch.
+/// The pause between fetches while the source contains the fillers of another mirror's bulk fill.
+/// Each such fetch decompresses a large batch.
 const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The request that a partition's response belongs to.
@@ -40,7 +41,7 @@ pub(super) struct FetchOrigin {
     pub(super) fetcher: FetcherKey,
 }
 
-/// Takes the response to a fetch. True if the partition advanced.
+/// Handles the response to a fetch. Returns true if the partition advanced.
 pub(super) fn take(
     partition: &mut Partition,
     origin: FetchOrigin,
@@ -219,8 +220,8 @@ fn diverged(
     );
 }
 
-/// Takes the start and the end of the source's log, after the source refused `offset` as out of
-/// range.
+/// Handles the start and end offsets of the source's log, which were read after the source rejected
+/// `offset` as out of range.
 pub(crate) fn source_log_read(
     partition: &mut Partition,
     offset: i64,
@@ -274,9 +275,9 @@ fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     was_ahead
 }
 
-/// The source has responded to a fetch from `offset` on. A response without a batch proves nothing:
-/// a broker whose tiered storage is late gives such a response, and a filler in place of a record
-/// could not be taken back. So the fetch is repeated until a batch comes, or the log start rises.
+/// Checks whether a fetch from `offset` made progress. An empty response does not prove a hole: a
+/// broker with slow tiered storage also returns one, and a filler in place of a record could not be
+/// undone. So the fetch is repeated until a batch arrives or the log start offset advances.
 pub(super) fn check_progress(
     partition: &mut Partition,
     offset: i64,

@@ -1,4 +1,5 @@
-//! Builds and sends one Fetch request. Must not choose its partitions or its size.
+//! Builds and sends one Fetch request to a source broker, and reserves memory for its response. The
+//! caller chooses the partitions and the size limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,8 +144,8 @@ impl Request {
     }
 }
 
-/// Tries all brokers of a cluster that has been silent for longer than `max_silence`. Operators and
-/// a stop then know of a dead source before the next listing of its topics.
+/// Tries all brokers of a cluster that has not responded for longer than `max_silence`. Operators
+/// and a failover then learn of a dead source before the next metadata refresh.
 async fn check_reachable(cluster: &Cluster, contact: &Contact, max_silence: Duration) {
     let responses = contact.view_of_responses();
     if responses.reachable && responses.since_last_answer > Some(max_silence) {

@@ -1,8 +1,9 @@
-//! Holds back the open transactions of the source, and marks its aborted transactions. Must not
-//! queue batches.
+//! Handles the source's transactions in a Fetch response, so that only committed records are
+//! mirrored.
 //!
-//! A fetch is read_committed, so the source sends nothing from its last stable offset on. Only a
-//! stop reads further.
+//! Fetches use read_committed, so the source sends nothing from its last stable offset on. Only a
+//! *stop*, which ends mirroring for a switch or failover, reads the *undecided* offsets beyond it,
+//! and treats the transactions that are still open as aborted.
 
 use truemirror_domain::records::aborted::Aborted;
 use truemirror_domain::types::{BatchHeader, LeaderEpoch, ProducerId};
@@ -40,7 +41,7 @@ pub(super) fn limit_to_undecided(
     proof
 }
 
-/// What a response has of aborted transactions.
+/// The aborted transactions in a response.
 pub(super) struct Aborts {
     /// The transactions that are not copied.
     pub(super) transactions: Aborted,

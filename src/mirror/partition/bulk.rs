@@ -1,5 +1,6 @@
-//! The bulk fill of a partition: collects the facts for [`Bulk`], and writes its stages. Must not
-//! send a request.
+//! The per-partition side of a *bulk fill*, which fills the holes of a compacted topic with keyless
+//! records that the log cleaner removes later. It collects the inputs for the [`Bulk`] state
+//! machine, and records the fill's stages in the state topic. `crate::bulk` sends the requests.
 
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
@@ -56,7 +57,7 @@ impl Partition {
         choose(worst_case, self.means(cx)) == Way::Bulk
     }
 
-    /// True if a bulk fill may have a task.
+    /// True if a bulk fill may have something to do.
     pub(crate) fn has_bulk_work(&self) -> bool {
         self.bulk.is_running()
             || self.fill_stage().needs_cleaner()
@@ -164,7 +165,7 @@ impl Partition {
         self.bulk.next(&inputs)
     }
 
-    /// Why the partition gets no bulk fill, if that makes its present holes slow to fill.
+    /// Why the partition cannot use a bulk fill, if that makes its current holes slow to fill.
     pub(crate) fn bulk_obstacle(&self, cx: &Context) -> Option<&str> {
         let obstacle = self.bulk.obstacle()?;
         if !self.state().copies() {

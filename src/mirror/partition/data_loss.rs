@@ -1,5 +1,6 @@
-//! Records and deletions that the source removed before they were copied: applies `on_gap`. Must
-//! not look for them.
+//! Applies `mirror.policy.on_gap` when the source has removed data before it was mirrored: either
+//! records (a *gap*), or tombstones that compaction has dropped while the mirror lagged. The
+//! partition then fails, or records the loss and continues.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use crate::effects::{Effects, PartitionAction};
 const LAG_TOLERANCE: Duration = Duration::from_secs(2);
 
 impl Partition {
-    /// The source has removed the next offsets, up to `start`: fills them, or fails the partition.
-    /// True if the partition goes on.
+    /// The source has removed the next offsets, up to `start`. Fills them or fails the partition,
+    /// and returns true if mirroring continues.
     pub(crate) fn bridge_gap(&mut self, start: i64, cx: &Context, effects: &mut Effects) -> bool {
         let from = self.queue.reading().offset;
         let last = start.saturating_sub(1);

@@ -1,4 +1,5 @@
-//! The destination broker and the lane to which a partition is appended. Must not append.
+//! Tracks a partition's leader on the destination, and which connection to that broker (*lane*) its
+//! Produce requests use.
 
 use std::sync::Arc;
 
@@ -20,10 +21,10 @@ pub(crate) struct DestinationLeader {
     /// This process has filled a hole in the partition. The batch before each further hole waits
     /// for the followers.
     has_holes: bool,
-    /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier
-    /// leaders are void.
+    /// The broker on whose lane the partition is queued as ready to send. Entries on the lanes of
+    /// earlier leaders are stale.
     listed_at: Option<BrokerId>,
-    /// The broker's error message about the last refused batch.
+    /// The broker's error message for the last rejected batch.
     refusal: Option<Arc<str>>,
 }
 
@@ -73,7 +74,7 @@ impl DestinationLeader {
         std::mem::replace(&mut self.listed_at, broker) != broker
     }
 
-    /// Takes the partition off the list of this broker's lane. False if the entry was void.
+    /// Removes the partition from the queue of this broker's lane. False if the entry was stale.
     pub(crate) fn unlist(&mut self, broker: BrokerId) -> bool {
         self.listed_at.take_if(|at| *at == broker).is_some()
     }

@@ -1,5 +1,7 @@
-//! The offsets without records that a partition has yet to fill, and its recorded [`FillStage`].
-//! Must not choose the fill method: [`choose`] does.
+//! Tracks the offsets that a partition must fill on the destination because the source has no
+//! record there: the *prefix* before the log start offset, a *gap* of expired records, or *holes*
+//! from compaction and transactions. It gathers the inputs from which [`choose`] picks a fill
+//! method, and records the [`FillStage`].
 
 use std::time::Duration;
 
@@ -24,8 +26,8 @@ impl Partition {
         self.recorded.value().fill_stage
     }
 
-    /// Does nothing while another write is under way. A refused write is not repeated, so the
-    /// caller compares the stage at each tick.
+    /// Does nothing while another write is in flight. A rejected write is not retried, so the
+    /// caller checks the stage on every tick.
     pub(crate) fn write_fill_stage(
         &mut self,
         stage: FillStage,
@@ -60,7 +62,8 @@ impl Partition {
         self.queue.holes_up_to(end.unwrap_or(0))
     }
 
-    /// The means for filling. `may_bulk` is true; a caller that knows of an obstacle overrides it.
+    /// The available fill methods. `may_bulk` is true; a caller that knows of a blocker overrides
+    /// it.
     pub(crate) fn means(&self, cx: &Context) -> Means {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
@@ -138,7 +141,7 @@ impl Partition {
         Some(Reason::new(Code::SlowTransactions, rates.found()).with_remedy(remedy))
     }
 
-    /// The fill method for the [next range](Self::stretch).
+    /// The fill method for the next range, which `stretch` returns.
     pub(crate) fn way(&self, cx: &Context) -> Option<Way> {
         Some(choose(self.stretch()?, self.means(cx)))
     }

@@ -1,5 +1,7 @@
-//! The state of a partition's gap: whether a group reads the topic, and which empty records a stop
-//! removes. Must not send a request.
+//! The per-partition state for filling a *gap*, a range of offsets that the source deleted before
+//! they were mirrored. The fast method writes empty records and then deletes them, so it is used
+//! only while no consumer group reads the topic. If mirroring stops midway, those records must be
+//! deleted first. `gaps` sends the requests.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use truemirror_domain::reasons::{Code, Reason};
 
 use super::Partition;
 
-/// A response about the groups of the destination counts for this long.
+/// How long a lookup of the destination's consumer groups stays valid.
 const READERS_LAST: Duration = Duration::from_secs(10);
 
 const REFUSED: &str = "the destination denies DeleteRecords";
@@ -24,7 +26,7 @@ pub(crate) enum Reader {
     Unknown(String),
 }
 
-/// The search of a stop for the end of truemirror's own batches.
+/// The progress of a stop's search for the end of truemirror's own batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OwnEnd {
     #[default]
@@ -83,7 +85,8 @@ impl Partition {
         }
     }
 
-    /// The start that such a stop gives the destination's log, if the log starts lower.
+    /// The log start offset that such a stop must set on the destination, if the current one is
+    /// lower.
     pub(crate) fn start_after_gap(&self) -> Option<i64> {
         let OwnEnd::Found { log_end, offset } = self.gap.own_end else {
             return None;

@@ -1,5 +1,7 @@
-//! Reads and records the [history](truemirror_domain::failback::history) of a partition. Must not
-//! interpret the history.
+//! Reads and records the [history](truemirror_domain::failback::history) of a partition: which
+//! offsets both logs have in common from each *turn*, a period of mirroring in one direction. A
+//! later failback relies on it. The history also decides which old records the destination keeps
+//! when the source's log start offset advances.
 
 use tracing::warn;
 use truemirror_coordinator::{Earlier, compaction_notes};
@@ -35,13 +37,13 @@ impl Partition {
         }
     }
 
-    /// The topic ids as the released methods of turns take them: the source first.
+    /// The topic IDs in the order that the released API takes them: the source first.
     pub(super) fn ids(&self) -> (TopicId, TopicId) {
         (self.source_topic_id, self.destination_topic_id)
     }
 
-    /// The offsets that both logs share by the newest turn. The topic's entry has the turns of the
-    /// source's state topic.
+    /// The offsets that both logs share according to the newest turn. The topic's entry supplies
+    /// the turns that the source's state topic records.
     pub(crate) fn newest_turn(&self, cx: &Context) -> CommonRecords {
         let entry = cx.topics.topics.get(&self.name.topic);
         let of_entry = entry.map(|entry| entry.shared(self.name.partition));
@@ -117,7 +119,7 @@ impl Partition {
         }
     }
 
-    /// Takes the result of a comparison that found no difference.
+    /// Applies the result of a comparison that found no difference.
     pub(crate) fn take_alignment(&mut self, aligned: EqualLogs, cx: &Context) {
         let log_end = aligned.destination_log_end_offset;
         self.tail = Tail::equal_below(log_end);
@@ -173,8 +175,8 @@ impl Partition {
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
     }
 
-    /// Keeps the first records of the copy if the source has lost them as a standby, or through a
-    /// retention that nobody has intended.
+    /// Keeps the oldest records of the destination if the source has lost them while it was a
+    /// standby, or through an unintended retention.
     fn keep_own_beginning(&mut self, aligned: &EqualLogs, cx: &Context) {
         self.ignored_source_start = None;
         // The fillers of a prefix or a gap must go in any case.

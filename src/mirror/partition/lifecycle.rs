@@ -1,5 +1,7 @@
-//! Passes events to the [lifecycle](truemirror_domain::partition::Lifecycle) of a partition, and
-//! carries out their effects. Must not decide.
+//! Connects a partition to its [lifecycle](truemirror_domain::partition::Lifecycle), the pure state
+//! machine that moves it between MIRRORING, PAUSED, STOPPED, FAILED and the states in between. This
+//! file feeds it events and executes its effects: state writes, fencing, logging and scheduling.
+//! `machine` is the partition's other state machine, which orders its appends.
 
 use tokio::time::Instant;
 use tracing::{debug, error, info};
@@ -83,7 +85,7 @@ impl Partition {
         }
     }
 
-    /// The machine is ready at `cursor`. The queue stays if it continues there.
+    /// The append machine is ready to continue at `cursor`. The queue is kept if it starts there.
     pub(crate) fn position(&mut self, cursor: i64, cx: &Context, effects: &mut Effects) {
         self.position_id = self.position_id.saturating_add(1);
         self.on(Event::Positioned, cx, effects);
@@ -93,7 +95,7 @@ impl Partition {
         }
 
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
-        // The age of the records behind a takeover is no sign of an outage.
+        // Old records after a takeover do not indicate an outage.
         let follows_takeover = self.takeover.take_just_ended();
         let continues_copy =
             is_first && !follows_takeover && self.logs.destination_start < Some(cursor);
@@ -144,7 +146,7 @@ impl Partition {
         );
     }
 
-    /// The source has named the ends of its log during a stop.
+    /// The source has reported its end offsets during a stop.
     pub(crate) fn count_left_behind(&mut self, ends: SourceEnds) {
         self.late_requests.source_ends_at(ends.high_watermark);
         if let Some(account) = &mut self.stop_account {
@@ -310,7 +312,8 @@ impl Partition {
         effects.schedule(self.key(), PartitionAction::WriteState);
     }
 
-    /// Records the mirror's turn if it has changed. Does nothing while another write is under way.
+    /// Records the history of the current mirroring period if it has changed. Does nothing while
+    /// another write is in flight.
     pub(crate) fn record_turn(&mut self, cx: &Context, effects: &mut Effects) {
         let recorded = cx.parts.states.model().history(&self.state_key(cx));
         let turns = recorded.zip(self.own_turn.round(self.ids()));

@@ -1,5 +1,10 @@
-//! The partitions that this process mirrors. A [`Partition`] joins the pieces of one partition, and
-//! each piece owns its state. Must not send a request.
+//! [`Partition`] holds everything that this process knows about one mirrored partition: its
+//! lifecycle, its queue of fetched batches, both leaders, and the *append machine*, the state
+//! machine that makes each batch land at its source offset. The submodules add one concern each,
+//! and the other components of the mirror send the requests.
+//!
+//! A *stop* ends mirroring for a switch or failover. A *hole* is a range of offsets without
+//! records.
 
 mod bulk;
 mod data_loss;
@@ -83,7 +88,7 @@ pub(crate) struct Partition {
     queue: Queue,
     logs: Logs,
     source_starts: SourceStarts<Instant>,
-    /// What this process has copied in the mirror's current turn.
+    /// What this process has copied since the mirror last started on this topic.
     own_turn: OwnTurn,
     late_requests: LateRequests<Instant>,
     overlap: Overlap,
@@ -97,7 +102,7 @@ pub(crate) struct Partition {
     /// The end of the source's log at the last comparison or gap. It stands in for the ends of a
     /// fetch, which are not known yet at these moments.
     listed_source_end: i64,
-    /// The first offset of a late start.
+    /// The first mirrored offset, if `mirror.topics.start` skipped older records.
     first_offset: i64,
     /// For the reverse of a mirror that skipped old records: the destination keeps its records
     /// below this offset.
@@ -112,7 +117,7 @@ pub(crate) struct Partition {
     /// The source has acknowledged records above its high watermark, which no fetch shows.
     has_unreplicated_source: bool,
     progress: Progress<Instant>,
-    /// From the beginning of a stop to the next start.
+    /// Tracks what a stop leaves behind on the source. Set from the stop until the next start.
     stop_account: Option<Box<StopAccount>>,
     gap: Gap,
     bulk: Bulk<Instant>,
@@ -186,7 +191,7 @@ impl Partition {
         }
     }
 
-    // ---- the pieces
+    // ---- accessors
 
     pub(crate) fn key(&self) -> PartitionKey {
         self.tag.key
@@ -366,7 +371,7 @@ impl Partition {
         event(&mut self.machine)
     }
 
-    /// Takes a batch as sent. `replicated` forces acks=all.
+    /// Registers a batch as sent. `replicated` forces acks=all.
     pub(crate) fn append(
         &mut self,
         span: &Span,
@@ -382,8 +387,8 @@ impl Partition {
         Ok(send)
     }
 
-    /// Takes the start of the destination's log as raised, at most to `target`. Returns the offset
-    /// for DeleteRecords, if the start may rise.
+    /// Advances the expected log start offset of the destination, at most to `target`. Returns the
+    /// offset for DeleteRecords, if it may advance.
     pub(crate) fn raise_start(&mut self, target: i64) -> Option<i64> {
         let high_watermark = self.logs.destination_high_watermark?;
         let start = self.machine.raise_start(target, high_watermark);
@@ -424,7 +429,7 @@ impl Partition {
     pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
         let is_held_back = match self.bulk.gate() {
             Gate::Shut => true,
-            // A hole goes out together with the batches behind it.
+            // A hole is sent together with the batches after it.
             Gate::Bulk(_) => false,
             Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
         };
@@ -491,8 +496,8 @@ impl Partition {
         self.state().copies() && self.source.unconfirmed_since().is_none()
     }
 
-    /// True if the next batch may be sent with this `right`. A stop needs the lease, because the
-    /// next owner may end it at a lower offset.
+    /// True if the next batch may be sent with this permission. A stop needs the lease, because
+    /// the next owner may end it at a lower offset.
     pub(crate) fn may_send(&self, right: AppendRight, now_ms: i64) -> bool {
         match right {
             AppendRight::All => true,
@@ -508,7 +513,7 @@ impl Partition {
         self.state().stop().is_some_and(|stop| stop.is_last())
     }
 
-    /// During a stop: the source's transactions behind its last stable offset.
+    /// During a stop: the source's transactions after its last stable offset.
     pub(crate) fn undecided(&self) -> Option<&Undecided> {
         self.state().stop()?.undecided()
     }
@@ -560,8 +565,8 @@ impl Partition {
 
     // ---- lag
 
-    /// Takes the destination's high watermark. Offsets that may hold a misplaced request do not
-    /// count, except for the last steps of a stop, which need the end of the log.
+    /// Updates the destination's high watermark. Offsets where an append may have landed wrongly do
+    /// not count, except in the last steps of a stop, which need the end of the log.
     pub(crate) fn high_watermark_read(&mut self, high_watermark: i64) {
         let end = match self.machine.unconfirmed() {
             Some(offsets) => {
@@ -577,8 +582,8 @@ impl Partition {
         }
     }
 
-    /// The offsets that wait for a comparison with the source. A read of the log narrows the
-    /// machine's doubt, and usually ends it.
+    /// The offsets that must still be compared with the source. Reading the log narrows the range
+    /// that the append machine is unsure about, usually to nothing.
     fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
         if self.tail.is_judged() || self.machine.is_positioned() {
             self.tail.unconfirmed()
@@ -587,8 +592,8 @@ impl Partition {
         }
     }
 
-    /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no
-    /// copies.
+    /// The number of offsets below the source's last stable offset that the destination lacks.
+    /// Offsets after a divergence do not count as mirrored.
     pub(crate) fn lag_records(&self) -> Option<i64> {
         let mut logs = self.shown_logs();
         if let Some(end) = &mut logs.destination_high_watermark
@@ -609,8 +614,8 @@ impl Partition {
         Some(now.saturating_duration_since(since))
     }
 
-    /// A failover ends the note. So only its end while the source is reachable proves that the
-    /// records were replicated.
+    /// Follows the state note which says that the source has unreplicated records. A failover also
+    /// removes that note, so its removal proves replication only while the source is reachable.
     pub(crate) const fn follow_unreplicated(&mut self, is_noted: bool, is_source_reachable: bool) {
         if is_noted || is_source_reachable {
             self.has_unreplicated_source = is_noted;
@@ -623,7 +628,7 @@ impl Partition {
         now.saturating_duration_since(since)
     }
 
-    /// A source that was silent for longer than `long_poll` may have newer records.
+    /// A source that has not responded for longer than `long_poll` may have newer records.
     pub(crate) fn update_lag(&mut self, now: Instant, long_poll: Duration) {
         if self.follows_source()
             && let Some(source) = self.logs.source_ends
@@ -692,8 +697,8 @@ impl Partition {
             .is_some()
     }
 
-    /// True if the source has answered since this process began the stop. `since_last_answer` is
-    /// the silence of the whole cluster.
+    /// True if the source has responded since this process began the stop. `since_last_answer` is
+    /// the time since any broker of the cluster last responded.
     pub(crate) fn has_heard_source_in_stop(&self, since_last_answer: Option<Duration>) -> bool {
         let account = self.stop_account.as_ref();
         account.is_some_and(|account| account.has_heard_source(since_last_answer))
@@ -709,7 +714,7 @@ impl Partition {
         self.progress.stands_still()
     }
 
-    /// Returns a change of the partition's motion that is worth a line in the log.
+    /// Returns a change in the partition's progress, such as a stall, that is worth logging.
     pub(crate) fn update_progress(&mut self, now: Instant, waits: bool) -> Option<Motion<Instant>> {
         self.progress
             .update(now, self.logs.destination_high_watermark, waits)

@@ -1,5 +1,8 @@
-//! Collects the facts by which a partition begins, continues and pauses an overlap. Must not send a
-//! request.
+//! Decides when a partition begins, continues and pauses an *overlap*.
+//!
+//! Normally, the control records that fill a hole wait for the followers, and so does the batch
+//! before them. A partition with many transactions can fall behind that way. During an overlap, its
+//! appends wait only for the leader.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,12 +30,13 @@ pub(super) struct Overlap {
 }
 
 impl Partition {
-    /// The leader has answered a request that needs no follower.
+    /// The leader has responded to a request that does not wait for followers.
     pub(crate) fn leader_responded(&mut self, took: Duration) {
         self.hole_pace.leader_responded(took);
     }
 
-    /// The leader epoch under which the next hole is to overlap; `None` for both waits.
+    /// The leader epoch under which the next hole is filled without waiting for the followers;
+    /// `None` if it must wait as usual.
     pub(crate) fn choose_overlap(&mut self, cx: &Context) -> Option<LeaderEpoch> {
         if self.queue.len() <= 1 && self.unfetched() <= 0 {
             self.overlap.choice.caught_up();
@@ -65,8 +69,8 @@ impl Partition {
                 .is_some_and(|partition| partition.isr.len() > 1)
         };
 
-        // A bulk fill and a stop behind the last stable offset write fillers that the source does
-        // not explain, so no comparison could tell them from misplaced ones.
+        // A bulk fill, and a stop beyond the last stable offset, write fillers where the source has
+        // no matching hole. No comparison could tell them from misplaced ones.
         let is_plain_copy = self.fill_stage() == FillStage::None
             && !self.recorded.is_new()
             && self.undecided().is_none();

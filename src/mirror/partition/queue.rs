@@ -1,5 +1,7 @@
-//! The batches and holes of a partition between their fetch and their acknowledgement, in the order
-//! of their offsets. Must not fetch or send.
+//! The queue of one partition: what has been fetched from the source but not yet acknowledged by
+//! the destination, in offset order. An entry is a batch, or a *hole*, a range of offsets without
+//! records that must be filled on the destination. Batches that a worker is still re-encoding keep
+//! their position through a placeholder.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -111,7 +113,7 @@ enum Deferred {
         epoch: LeaderEpoch,
         bytes: usize,
     },
-    /// An entry behind a job.
+    /// An entry that waits for an earlier job.
     Entry(Entry),
 }
 
@@ -135,11 +137,11 @@ impl Deferred {
     }
 }
 
-/// Whether the queue moves on.
+/// Whether the queue is making progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flow {
     Free,
-    /// The partition cannot append since this time.
+    /// The partition has been unable to append since this time.
     Stalled(Instant),
     /// The queue was dropped to free its memory. The partition is not fetched until its appends go
     /// on.
@@ -176,7 +178,7 @@ impl Acknowledged {
 #[derive(Debug)]
 pub(crate) struct Queue {
     entries: VecDeque<Entry>,
-    /// The offsets behind `entries`. It is empty, or begins with a job.
+    /// The offsets after `entries`. This is empty, or begins with a job.
     later: VecDeque<Deferred>,
     /// The size of the batches in both.
     bytes: usize,
@@ -238,13 +240,13 @@ impl Queue {
         &mut self.left_out
     }
 
-    /// True once, for the first batch behind an older copy.
+    /// True once, for the first batch that continues an existing copy.
     pub(crate) fn take_continues_copy(&mut self) -> bool {
         std::mem::take(&mut self.continues_copy)
     }
 
-    /// Takes the result of a comparison that found the same records in both logs. If the source's
-    /// leader does not know their epoch, the next fetch names no epoch.
+    /// Applies the result of a comparison that found the same records in both logs. If the source's
+    /// leader does not know their epoch, the next fetch sends no epoch.
     pub(super) fn take_alignment(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
         self.cursor_epoch = if self.reading.has_unknown_epoch() {
             LeaderEpoch::NONE
@@ -330,9 +332,9 @@ impl Queue {
         self.flow == Flow::Dropped
     }
 
-    /// The holes from the front of the queue up to `end_offset`, if the log goes on like the last
-    /// response. An earlier response may have brought the hole in front, so this hole is the
-    /// minimum.
+    /// Estimates the holes from the front of the queue up to `end_offset`, assuming that the log
+    /// continues like the last response. The hole at the front may come from an earlier response,
+    /// so it is the lower bound.
     pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<Stretch> {
         let fetched = self.reading.offset;
         let first = self.first_offset().unwrap_or(fetched);
@@ -421,7 +423,7 @@ impl Queue {
         self.entries.push_back(entry);
     }
 
-    /// Keeps the place of a worker's job, from the next offset to fetch up to `end_offset`.
+    /// Adds a placeholder for a worker's job, from the next offset to fetch up to `end_offset`.
     pub(crate) fn await_job(&mut self, id: u64, end_offset: i64, epoch: LeaderEpoch, bytes: usize) {
         if self.is_empty() {
             self.peak_bytes = 0;
@@ -438,8 +440,8 @@ impl Queue {
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
-    /// Puts the entries of a job in its place. With a `failure`, the batch behind them cannot be
-    /// copied, and the queue ends there.
+    /// Replaces a job's placeholder with its entries. With a `failure`, the batch after them cannot
+    /// be copied, and the queue ends there.
     pub(crate) fn end_job(
         &mut self,
         id: u64,
@@ -493,7 +495,7 @@ impl Queue {
         }
     }
 
-    /// Drops the entries in front that end at `end_offset` or below.
+    /// Drops the leading entries that end at or below `end_offset`.
     fn pop_below(&mut self, end_offset: i64) {
         while self
             .front()
@@ -511,7 +513,7 @@ impl Queue {
         Some(entry)
     }
 
-    /// Puts a joined batch in the place of the first `count` batches.
+    /// Replaces the first `count` batches with the joined batch.
     pub(crate) fn join(&mut self, count: usize, joined: Queued) {
         for _ in 0..count {
             self.pop();
@@ -520,7 +522,7 @@ impl Queue {
         self.entries.push_front(Entry::Batch(joined));
     }
 
-    /// Puts a batch with fillers in the place of its offsets. It can end inside of a hole.
+    /// Replaces the entries that a batch with fillers covers. It can end inside a hole.
     pub(crate) fn replace_front(&mut self, filled: Queued) {
         let end_offset = filled.span.end_offset;
         self.pop_below(end_offset);
@@ -571,8 +573,8 @@ impl Queue {
         counted
     }
 
-    /// Frees the room of entries that are gone. Otherwise each partition would keep the room of its
-    /// longest queue for ever.
+    /// Frees unused capacity. Otherwise each partition would keep the capacity of its longest queue
+    /// forever.
     fn shrink(&mut self) {
         if self.entries.len() <= self.entries.capacity() / 4 {
             self.entries.shrink_to_fit();
@@ -635,7 +637,7 @@ impl Queue {
     }
 
     /// Drops all but the first `entries`, which may only be holes. No record is lost: the next
-    /// fetch begins behind the kept hole, or at the `cursor`.
+    /// fetch begins after the kept hole, or at the `cursor`.
     fn keep_first(&mut self, entries: usize, cursor: Option<i64>) {
         self.entries.truncate(entries);
         self.later.clear();
@@ -691,7 +693,7 @@ mod tests {
     use crate::tests::Harness;
 
     #[tokio::test(start_paused = true)]
-    async fn a_queue_frees_the_room_of_acknowledged_and_dropped_entries() {
+    async fn a_queue_frees_the_capacity_of_acknowledged_and_dropped_entries() {
         for is_dropped in [false, true] {
             let mut harness = Harness::new();
             let key = harness.mirroring(0);

@@ -1,4 +1,6 @@
-//! The results of the background verification of one partition. Must not compare records.
+//! Tracks the background verification of one partition: which offset ranges (*samples*) were found
+//! equal on both clusters, which one is next, and whether a difference awaits confirmation.
+//! `compare::verification` runs the comparisons.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Keeps the account of one stop: the records that it leaves at the source, for its result and for
-//! the WARN that counts them. Must not decide to leave them.
+//! Counts the records that are left on the source when a partition is stopped for a switch or
+//! failover before it has caught up. The count goes into the result of the stop and into a warning.
+//! It is reported as unknown unless it can be proven. The partition's lifecycle decides when to
+//! give up.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ pub(super) struct StoppedCopy {
     pub(super) end: i64,
     /// The logs differ at `end`.
     pub(super) differs: bool,
-    /// A comparison or a turn of a mirror has shown that both logs agree below `end`.
+    /// A comparison or earlier mirroring has shown that both logs agree below `end`.
     pub(super) is_compared: bool,
     /// The source had an election which no fetch has checked.
     pub(super) has_new_epoch: bool,
@@ -32,16 +34,18 @@ pub(super) struct StopAccount {
     began_at: Instant,
     /// The age of the copy when the stop began.
     age: Option<Duration>,
-    /// `None` while the stop copies the last records, and after it has copied them.
+    /// Why records were left behind. `None` while the stop copies the last records, and after it
+    /// has copied them all.
     shortfall: Option<Shortfall>,
-    /// The source's last stable offset at its first answer during the stop, or else before it.
-    decided_end: i64,
-    /// The source has named the ends of its log during the stop.
-    has_answer: bool,
-    /// The source's high watermark, if the source has named it since the stop gave up.
-    source_end: Option<i64>,
-    /// The end of the last copied leader epoch at the source, if the source has named it during the
+    /// The source's last stable offset in its first response during the stop, or else before the
     /// stop.
+    decided_end: i64,
+    /// The source has reported its end offsets during the stop.
+    has_answer: bool,
+    /// The source's high watermark, if the source has reported it since the stop gave up.
+    source_end: Option<i64>,
+    /// The end offset of the last copied leader epoch on the source, if the source has reported it
+    /// during the stop.
     epoch_end: Option<i64>,
     open_transactions: i32,
     /// `None` until the stop has ended the copy.
@@ -89,9 +93,9 @@ impl StopAccount {
         self.open_transactions = count.try_into().unwrap_or(i32::MAX);
     }
 
-    /// Takes the end of the copy, and warns if the source has or may have records that the copy
-    /// lacks. Call it before each fence: the next owner cannot tell a fence from a copied offset.
-    /// It warns again if an election has shortened the copy since.
+    /// Records the end of the copy, and warns if the source has or may have records that the copy
+    /// lacks. Call it before each fencing record, because the next owner cannot tell one from a
+    /// copied offset. It warns again if an election has shortened the copy since.
     pub(super) fn end_copy(
         &mut self,
         mirror: &str,
@@ -156,7 +160,7 @@ impl StopAccount {
         );
     }
 
-    /// The offsets of the source that a stop with a shortfall has left; `None` if they are unknown.
+    /// The number of source offsets that an incomplete stop has left behind; `None` if unknown.
     fn missing_offsets(&self, copy: StoppedCopy) -> Option<i64> {
         let source_end = self.source_end?;
         if source_end == 0 {
@@ -235,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_harmless_if_the_copied_epoch_reaches_the_end_of_the_copy() {
+    fn missing_offsets_are_known_after_an_election_only_if_the_copied_epoch_is_intact() {
         let copy = StoppedCopy {
             has_new_epoch: true,
             ..COPY
@@ -250,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_ends_prove_nothing_if_the_logs_differ_or_were_never_compared() {
+    fn missing_offsets_are_unknown_unless_the_logs_are_known_to_share_a_prefix() {
         let differing = StoppedCopy {
             differs: true,
             ..COPY
@@ -275,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_falls_silent_keeps_its_decided_records_and_gives_no_upper_bound() {
+    fn a_source_that_becomes_unreachable_gives_only_a_lower_bound_on_missing_records() {
         let mut account = StopAccount::new(None, Some(ends(6)));
         account.source_answered(ends(10));
         account.source_answered(ends(50));

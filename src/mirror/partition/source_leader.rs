@@ -1,4 +1,5 @@
-//! The source broker from which a partition is fetched. Must not fetch.
+//! Tracks a partition's leader on the source: which fetcher reads from it, when it last responded,
+//! and whether a new leader has confirmed that it still has the records that were already mirrored.
 
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ impl SourceLeader {
         now.saturating_duration_since(self.responded_at) > long_poll
     }
 
-    /// Takes the current leader. True if it is new.
+    /// Updates the current leader. Returns true if it is new.
     pub(crate) fn follow(&mut self, leader: Option<(FetcherKey, LeaderEpoch)>) -> bool {
         let old_fetcher = std::mem::replace(&mut self.fetcher, leader.map(|(fetcher, _)| fetcher));
         let Some((_, epoch)) = leader else {

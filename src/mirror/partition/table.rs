@@ -1,5 +1,5 @@
-//! The table of the partitions that this process owns, and their arrival and departure. Must not
-//! work on their logs.
+//! The table of the partitions that this process owns for one mirror. It adds and removes
+//! partitions as the group of truemirror processes assigns and revokes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,9 +83,9 @@ impl Partitions {
         }
     }
 
-    /// Begins all partitions as a new owner does, because another process may have copied, trimmed
-    /// or stopped them. The new keys drop all responses to earlier requests, and all states that
-    /// are not written yet.
+    /// Resets all partitions as if this process were a new owner, because another process may have
+    /// copied, trimmed or stopped them. The new keys discard all responses to earlier requests, and
+    /// all states that are not written yet.
     pub(crate) fn reset(&mut self) {
         for key in self.keys.values_mut() {
             if let Some(old) = self.by_key.swap_remove(key) {
@@ -107,8 +107,8 @@ impl Partitions {
         }
     }
 
-    /// Takes the partitions of the mirror's topics that the group has assigned to this process, and
-    /// lets the others go.
+    /// Adds the partitions of the mirror's topics that the group has assigned to this process, and
+    /// releases the others.
     pub(crate) fn assign(&mut self, membership: &Membership, cx: &Context, effects: &mut Effects) {
         let topics = &cx.topics.topics;
         let mirrored = topics.iter().flat_map(|(topic, entry)| {

@@ -1,5 +1,7 @@
-//! The owner's facts about the last request in a copy, which may be
-//! [misplaced](truemirror_domain::append::unconfirmed). Must not read a log.
+//! Tracks how much of the end of a destination log is known to be correct. After two leader
+//! elections in quick succession, the last append may have been
+//! [misplaced](truemirror_domain::append::unconfirmed), that is, written at the wrong offset. Those
+//! offsets are *unconfirmed* until they are compared with the source.
 
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 
@@ -7,7 +9,8 @@ use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 pub(crate) struct Tail {
     /// The offsets below are replicated, and were compared or appended where they belong.
     confirmed_end: i64,
-    /// The log end at which the tail was last judged, until a comparison finds both logs equal.
+    /// The log end offset at which the tail was last checked, until a comparison finds both logs
+    /// equal.
     judged_end: Option<i64>,
     unconfirmed: Option<UnconfirmedOffsets>,
     /// The partition was FAILED for a misplaced request, so only `recover` has started it again.
@@ -40,7 +43,8 @@ impl Tail {
         self.judged_end.is_some()
     }
 
-    /// Earlier offsets stay unconfirmed while the log has them, also behind the fence of a stop.
+    /// Earlier offsets stay unconfirmed as long as they are in the log, even after a stop has
+    /// appended its fencing record.
     pub(crate) fn judge(&mut self, end: i64, found: Option<UnconfirmedOffsets>) {
         let earlier = self.unconfirmed.filter(|offsets| offsets.end_offset <= end);
         self.unconfirmed = earlier.or(found);

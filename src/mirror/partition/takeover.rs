@@ -1,8 +1,9 @@
-//! A partition while it waits for a takeover, and during this takeover. Must not decide whether it
-//! needs a takeover, nor lead.
+//! The state of a partition before and during a *takeover*, in which truemirror briefly joins the
+//! destination cluster as a broker and leads the partition, so that its log can skip offsets
+//! without fillers. `takeovers` decides when that is needed and runs it.
 //!
-//! Such a partition has an idle append machine. So it fetches, appends, fills and verifies nothing,
-//! and ignores new leaders.
+//! The partition's append state machine is idle meanwhile. So it fetches, appends, fills and
+//! verifies nothing, and ignores new leaders.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -20,7 +21,7 @@ use crate::effects::Effects;
 use crate::ownership::{Permit, Permits};
 use crate::response::{Served, TakeoverOutcome};
 
-/// The work of a partition in a takeover.
+/// What a takeover must do for one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Order {
     /// The broker id of truemirror.
@@ -42,9 +43,9 @@ pub(crate) struct RecordsOrder {
     pub(crate) source_epoch: LeaderEpoch,
     /// The source's epoch of the last copied batch.
     pub(crate) last_epoch: LeaderEpoch,
-    /// The end of the hole behind the copy. A fetch has proved this hole already.
+    /// The end of the hole that follows the copy. A fetch has already confirmed this hole.
     pub(crate) behind_hole: Reading,
-    /// The epoch of the served batches. Brokers then refuse all late requests of earlier epochs.
+    /// The epoch of the served batches. Brokers then reject all late requests with earlier epochs.
     pub(crate) producer_epoch: ProducerEpoch,
     pub(crate) means: Means,
 }

@@ -1,5 +1,7 @@
-//! Finds the offset up to which the first records of a copy may be removed now. Must not send a
-//! request. `domain::partition::SourceStarts` says why a copy follows the source's start late.
+//! Computes up to which offset the destination's oldest records may be deleted now (a *trim*), so
+//! that its log start offset follows the source's. The trim is delayed until consumer offset sync
+//! has caught up; `domain::partition::SourceStarts` explains why. `retention` sends the
+//! DeleteRecords requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +15,10 @@ use truemirror_domain::state_topic::switch::SwitchStep;
 use super::Partition;
 use crate::context::Context;
 
-/// A source is silent if a fetch is overdue by this time.
+/// The source counts as unresponsive once a fetch is overdue by this much.
 const OVERDUE: Duration = Duration::from_secs(5);
 
-/// How long after the source the copy of a topic loses its first records.
+/// How long after the source the destination deletes the same records.
 fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
     let groups = &cx.parts.config.groups;
     if !groups.sync || groups.max_wait.is_zero() {
@@ -27,7 +29,8 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
     // it.
     let for_rounds = groups.interval.saturating_mul(2);
 
-    // A new group gets a record in its first round, so its topic has the whole delay in time.
+    // A new group gets a state record in its first sync round, so the full delay applies to its
+    // topic in time.
     if cx.parts.states.model().has_commits(&cx.name, topic) {
         for_rounds.saturating_add(groups.max_wait)
     } else {
@@ -114,7 +117,8 @@ impl Partition {
         })
     }
 
-    /// The start of the source, if the stop of a switch has overtaken the trim up to it.
+    /// The source's log start offset, if a switch began to stop the partition before the trim
+    /// reached it.
     fn start_at_switch(&self, cx: &Context) -> Option<i64> {
         if self.state().stop()?.is_last() {
             return None;

@@ -1,5 +1,5 @@
-//! Shows a mirror to operators: status, gauges, and a summary in the log every minute. Must not
-//! change the work of a partition.
+//! Reports on a running mirror: the status of its partitions, the lag gauges, and a summary in the
+//! log every minute. It only observes the partitions.
 
 mod open_transactions;
 mod reasons;
@@ -28,8 +28,8 @@ pub(super) use self::unfetched::{read_unfetched_ends, unfetched_ends_read};
 use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
 
-/// The interval of status and gauges. They are half of the work of an idle process. A changed state
-/// is shown at the next tick already.
+/// How often the status and gauges are updated. They account for half of the work of an idle
+/// process. A state change is published at the next tick regardless.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The minimum interval of the summary in the log.
@@ -188,7 +188,7 @@ pub(super) fn has_new_states(partitions: &Partitions, all_are_idle: bool, cx: &C
     }
 }
 
-/// The partitions of the source that the destination refuses to create.
+/// The source partitions whose creation the destination has rejected.
 fn refused_partitions(cx: &Context) -> impl Iterator<Item = PartitionStatus> {
     let topics = cx.topics.topics.iter();
     let refused = topics.filter_map(|(topic, entry)| Some((topic, entry.refused.as_ref()?)));
@@ -257,7 +257,8 @@ impl Summary {
             let mirrored = partition.metrics().records_mirrored.get();
             sum.records_mirrored = sum.records_mirrored.saturating_add(mirrored);
             let lag = partition.lag_records();
-            // A partition with a backlog waits for its next fetch, so its silence is normal.
+            // A partition with a backlog waits for its turn to fetch, so it is normal that it has
+            // no recent response.
             let is_silent = lag <= Some(0) && partition.source().is_silent(now, long_poll(cx));
             let waits = is_silent || !source_reachable || partition.stands_still();
 
@@ -285,7 +286,7 @@ mod tests {
     use crate::tests::{Harness, response};
 
     #[tokio::test(start_paused = true)]
-    async fn the_summary_does_not_call_a_copy_complete_while_the_source_is_silent() {
+    async fn the_summary_reports_an_unknown_lag_while_the_source_is_not_responding() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         harness.fetched(key, response(10, 10, Vec::new()));
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_lag_of_a_failed_partition_follows_the_source_and_begins_at_a_difference() {
+    async fn the_lag_of_a_failed_partition_stays_current_and_counts_from_the_divergence() {
         for (cause, lag) in [
             (Cause::Permanent, 488),
             (Cause::Diverged { offset: 7 }, 493),

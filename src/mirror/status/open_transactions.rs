@@ -1,5 +1,6 @@
-//! Names the open transactions of the source that hold partitions back: the producer, and since
-//! when. Must not end them.
+//! Identifies the open transaction that holds back a partition's last stable offset on the source,
+//! and with it mirroring. Its producer and age are shown in the status and the metrics, so that an
+//! operator can abort it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -138,7 +139,7 @@ pub(crate) fn open_transaction_read(
     }
 }
 
-/// A source that does not name the transaction, or refuses to, gets the request again later.
+/// If the source does not report the transaction, or rejects the request, it is asked again later.
 async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Response {
     let partitions: Vec<_> = queries
         .iter()

@@ -1,4 +1,9 @@
-//! The status of one partition, with the reason why it waits. Must not change the partition.
+//! Builds the status of one partition that operators see: its offsets, its lag, and a *reason*, the
+//! sentence that explains why it has failed, is waiting or is lagging.
+//!
+//! Each function below recognizes one cause, and the first that applies is shown. Several causes
+//! concern *filling*: to keep offsets identical, the mirror writes placeholders for offsets that
+//! have no record on the source (*holes*), which can take a long time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,19 +27,19 @@ use crate::context::Context;
 use crate::keys::{FetcherKey, LaneKey};
 use crate::partition::Partition;
 
-/// From this width on, the progress of a hole is shown, because filling takes a while.
+/// Progress is shown for holes of at least this many offsets, because filling them takes a while.
 const WIDE: i64 = 10_000;
 
-/// A shorter lag needs no word about the back-off or the memory.
+/// A lag is attributed to the back-off, the memory limit or a slow broker only above this duration.
 const EXPLAINED_LAG: Duration = Duration::from_secs(60);
 
-/// The limits that slow the mirror down now.
+/// The limits that are currently slowing the mirror down.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
-    /// The reason of a lag, if `max_bytes_per_second` holds requests back.
+    /// The explanation to show if `max_bytes_per_second` is delaying requests.
     pub(crate) rate: Option<String>,
     pub(crate) backing_off: BTreeSet<LaneKey>,
-    /// The round trips that limit backlogs.
+    /// The round-trip times of the fetchers whose catch-up is limited by network latency.
     pub(crate) round_trips: BTreeMap<FetcherKey, Duration>,
 }
 
@@ -89,7 +94,8 @@ pub(super) fn status(
             now,
         ),
         records_mirrored: partition.metrics().records_mirrored.get(),
-        // Without any response of the source, the time since the start would pass for the loss.
+        // If the source has never responded, the time since startup must not be reported as the
+        // lag, because it would be mistaken for the potential data loss.
         lag_seconds: match logs.source_ends {
             Some(_) => Some(partition.lag(now).as_secs_f64()),
             None => partition.known_lag(now).map(|lag| lag.as_secs_f64()),
@@ -102,7 +108,7 @@ pub(super) fn status(
     }
 }
 
-/// Why the partition is FAILED, or waits.
+/// Why the partition is FAILED, or what it is waiting for.
 fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason> {
     let failure = partition
         .state()
@@ -143,8 +149,8 @@ fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
     Some(Reason::without_code(facts))
 }
 
-/// The partition waits for its takeover, has this takeover, or needs a takeover and may not have
-/// it.
+/// The reason if the partition is waiting for a takeover, is in one, or needs one that has failed.
+/// In a takeover, truemirror briefly leads the partition as a broker to skip offsets.
 fn takeover(partition: &Partition, now: Instant) -> Option<Reason> {
     let reason = partition.takeover().reason(now)?;
     if partition.takeover().is_led() {
@@ -157,7 +163,8 @@ fn takeover(partition: &Partition, now: Instant) -> Option<Reason> {
     Reason::join([reason].into_iter().chain(filling))
 }
 
-/// The progress of a bulk fill, or the reason why control records do its work.
+/// The progress of a bulk fill (the fast way to fill the holes of a compacted topic), or why slower
+/// control records are used instead.
 fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason> {
     if partition.state().incomparable().is_some() {
         return None;
@@ -184,7 +191,7 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
     Reason::join([progress, blocker, obstacle].into_iter().flatten())
 }
 
-/// A loss of the copy, or the cause of a lag.
+/// Additional information on a working partition: data that it has missed, or the cause of its lag.
 fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<Reason> {
     let state = partition.state();
     if let Some(loss) = partition.recorded().value().doubts.reason() {
@@ -212,7 +219,7 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
     })
 }
 
-/// The partition's lane slows its backlog down.
+/// The reason if catch-up is being throttled because the destination broker responds slowly.
 fn back_off(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<String> {
     let is_behind = partition.is_copied()
         && !partition.queue().is_empty()
@@ -229,8 +236,8 @@ fn back_off(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) 
     ))
 }
 
-/// The side that limits a copy which no setting holds back: records wait in the queue only for the
-/// destination.
+/// Which cluster is the bottleneck when no setting limits the partition. Records in the queue mean
+/// that it is the destination.
 fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
     if !partition.is_copied() || partition.stands_still() || partition.lag(now) <= EXPLAINED_LAG {
         return None;
@@ -254,7 +261,7 @@ fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String
     ))
 }
 
-/// `limits.memory` is too small for the round trip to the source.
+/// The reason if `limits.memory` is too small for the round-trip time to the source.
 fn distant_source(
     partition: &Partition,
     limits: &Limits,
@@ -266,7 +273,8 @@ fn distant_source(
         return None;
     }
 
-    // A mirror has only its share. The gauge has the limit of the process.
+    // This mirror has only a share of the memory. The limit of the whole process comes from the
+    // gauge.
     let share_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed).max(1);
     let limit_bytes = usize::try_from(cx.parts.metrics.memory_limit_bytes.get()).unwrap_or(0);
     let limit_bytes = limit_bytes.max(share_bytes);
@@ -314,7 +322,7 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
     }
 }
 
-/// The source has offsets but returns no batch for them.
+/// The reason if the source has further offsets but returns no usable batch for them.
 fn missing_batch(partition: &Partition) -> Option<String> {
     let ends = partition.logs().source_ends?;
     let reading = partition.queue().reading();
@@ -335,7 +343,8 @@ fn missing_batch(partition: &Partition) -> Option<String> {
     })
 }
 
-/// A transaction holds the partition back. The reason has the command that ends it.
+/// The reason if an open transaction holds the partition back, including the command that aborts
+/// it.
 fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
     let transaction = partition.state().held_back_by()?;
     let name = partition.name();
@@ -386,7 +395,7 @@ mod tests {
     use crate::tests::{Harness, response};
 
     #[tokio::test(start_paused = true)]
-    async fn each_cause_of_a_lag_is_named() {
+    async fn the_status_names_each_cause_of_lag() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         tokio::time::advance(2 * EXPLAINED_LAG).await;
@@ -426,7 +435,7 @@ mod tests {
             },
             "the limit",
         );
-        // A partition with a full queue gets no response of the source.
+        // A partition with a full queue is not fetched, so it receives no response from the source.
         harness.queue(key, 20);
         tokio::time::advance(Duration::from_secs(5)).await;
         assert_names(

@@ -1,5 +1,5 @@
-//! Reads the ends of both logs of FAILED and PAUSED partitions. No fetch tells their lag. Must not
-//! change a state.
+//! Keeps the lag of FAILED and PAUSED (*resting*) partitions up to date. They are not fetched, so
+//! their end offsets are polled on both clusters instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Logs the partitions that are stalled. Must not change a partition's work.
+//! Logs a warning when a partition stalls, that is, has work to do but makes no progress, and
+//! another line when it recovers.
 
 use std::time::Duration;
 

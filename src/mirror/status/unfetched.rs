@@ -1,6 +1,6 @@
-//! Reads the ends of the source for partitions that wait long for their next fetch, as with a full
-//! queue. Without these reads their lag would seem to fall while it grows. Must not change the work
-//! of a partition.
+//! Polls the source's end offsets for partitions that have not been fetched for a while, for
+//! example because their queue is full. Otherwise their reported lag would fall while the real lag
+//! grows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Takes a partition to STOPPED: collects the facts for `domain::partition`, and reads the source's
-//! end offset. Must not decide when a partition is stopped.
+//! Does the I/O for *stopping* a partition in a switch or failover: the last records are copied if
+//! the source is reachable, and the partition becomes STOPPED and writable. This module reads the
+//! source's end offsets and collects the other inputs. The lifecycle in `domain::partition` decides
+//! each step.
 
 mod source_liveness;
 mod undecided;
@@ -117,7 +119,7 @@ pub(super) fn inputs(
     }
 }
 
-/// Goes on without the last records if an operator has ordered this. The records stay at the
+/// Continues without the last records if an operator has ordered this. The records stay on the
 /// source, and the result of the stop counts them.
 pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let waits_for_source = matches!(
@@ -160,7 +162,7 @@ pub(super) fn source_ends_read(
     }
 }
 
-/// Takes the ends of the source's log, or goes on without them.
+/// Handles the end offsets of the source's log, or continues without them.
 fn take_source_ends(
     partition: &mut Partition,
     tag: Tag,
@@ -199,7 +201,7 @@ fn take_source_ends(
             partition.source_mut().set_listed_ends(Some(ends));
             Event::SourceEnds(ends)
         }
-        // The request has timed out while the process stood still, so it says nothing about the
+        // The request timed out while the process was suspended, so it says nothing about the
         // source.
         (Err(_), _) if effects.was_frozen() => {
             partition.source_mut().responded(Instant::now());

@@ -1,5 +1,6 @@
-//! Finds out during a stop whether the source is dead. Must not set the time limits:
-//! `domain::failover::source_liveness` has them.
+//! Determines whether the source is dead while mirroring is being stopped for a failover. A stop
+//! waits for the last records of a source that is merely slow, but not for a dead one. The timeouts
+//! are in `domain::failover::source_liveness`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -64,8 +65,8 @@ fn last_sign(partition: &Partition, cx: &Context) -> LastSign {
     }
 }
 
-/// Reads the ends of the source's logs. If their leader gives none and the whole source is silent,
-/// any broker may show that the source lives.
+/// Reads the end offsets of the source's logs. If their leader returns none and no broker has
+/// responded recently, tries any broker to see whether the cluster is alive.
 pub(super) fn read_ends(
     leader: Option<BrokerId>,
     targets: Vec<(Tag, TopicPartition)>,
@@ -98,7 +99,8 @@ pub(super) fn read_ends(
             Either::Right((of_any_broker, ends)) => (ends.await, of_any_broker),
         };
 
-        // One broker is not the cluster: a refusal of the leader counts only if all brokers refuse.
+        // One broker is not the cluster: "connection refused" from the leader counts only if it is
+        // the same for all brokers.
         for (_, ends) in &mut ends {
             if *ends == Err(NoEnds::Refused) {
                 *ends = Err(of_any_broker);

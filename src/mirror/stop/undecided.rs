@@ -1,6 +1,7 @@
-//! Reads the undecided records of the source, which are behind its last stable offset, when a
-//! partition is stopped. Other producers may have finished records between the records of an open
-//! transaction. Must not run before all decided records are copied.
+//! Reads the source's *undecided* records, those after its last stable offset, when a partition is
+//! stopped for a switch or failover. Committed records of other producers may lie between the
+//! records of an open transaction, and must still be mirrored. This runs only after everything
+//! before the last stable offset has been copied.
 //!
 //! A stop does not wait for transactions. An open transaction counts as aborted, so that the
 //! destination has nothing undecided.
@@ -66,7 +67,7 @@ pub(crate) fn undecided_read(
     };
 
     let event = match undecided {
-        // The source has answered during this stop, so it gets the full wait.
+        // The source has responded during this stop, so it gets the full timeout.
         None if since.elapsed() < RECORDS => Event::SourceSilent,
         None => Event::GiveUp(Shortfall::Undecided),
         Some(undecided) => {

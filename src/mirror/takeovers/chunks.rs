@@ -1,5 +1,8 @@
-//! Turns the batches of the source into the bytes that followers get: the records that an append
-//! would give them, with the holes left in. Must not fetch, nor wait.
+//! Packs the source's batches into *chunks*, the bytes that followers fetch during a takeover.
+//!
+//! In a takeover, truemirror briefly leads a destination partition as a broker. Followers accept
+//! offset gaps, so the chunks contain the same committed records as ordinary appends would, but
+//! need no fillers for the offsets in between.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -110,7 +113,7 @@ impl Chunks {
         self.ready.pop_front()
     }
 
-    /// Takes the batches of a response. After an error, the earlier batches are kept. The append
+    /// Adds the batches of a response. After an error, the earlier batches are kept. The append
     /// path then hits the same error, and reports it.
     pub(super) fn take(
         &mut self,
@@ -174,15 +177,15 @@ impl Chunks {
         Ok(())
     }
 
-    /// Passes a hole that an earlier fetch has proved.
+    /// Skips a hole that an earlier fetch has confirmed.
     pub(super) fn skip_to(&mut self, behind_hole: &Reading) {
         if behind_hole.offset > self.reading.offset {
             self.reading = behind_hole.clone();
         }
     }
 
-    /// Ends the hole behind the last batch with a control record. A log ends only behind a batch,
-    /// and kafka-go misreads a log that ends with an empty batch.
+    /// Ends the hole after the last batch with a control record. A log can only end with a batch,
+    /// and kafka-go misreads a log that ends with an empty one.
     pub(super) fn end_hole(&mut self) -> Result<(), ChunkError> {
         if self.reading.offset <= self.sum.end_offset {
             return Ok(());
@@ -333,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_get_the_committed_records_under_our_producer() {
+    fn followers_receive_the_committed_records_with_the_mirrors_producer_id() {
         let transactional = BatchHeader::TRANSACTIONAL;
         let source = [
             batch(&[8, 9, 12], 0),
@@ -404,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn the_batches_in_front_of_a_large_batch_stay() {
+    fn batches_before_an_oversized_batch_are_kept() {
         let large: Vec<i64> = (10..110).collect();
         let mut chunks = chunks(0, 1 << 20);
         let taken = chunks.take(&[batch(&[5], 0), batch(&large, 0)], Vec::new());

@@ -1,5 +1,8 @@
-//! Reads the source for the partitions of a takeover, and passes their chunks to the takeover. Must
-//! not lead, nor repair an error: a feed ends, and the append path finds the error again.
+//! Fetches from the source during a *takeover*, in which truemirror briefly leads destination
+//! partitions as a broker and serves records directly to their followers.
+//!
+//! A *feed* reads one partition and passes its records on in chunks. On any error it simply ends:
+//! normal mirroring resumes afterwards, hits the same error and reports it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -168,8 +171,8 @@ impl Feed {
         (feed, receiver)
     }
 
-    /// Another leader refuses this request, because it names the epoch of the leader that has
-    /// confirmed the copy.
+    /// The entry has the epoch of the leader that confirmed the copy, so any other leader rejects
+    /// it.
     fn fetch_entry(&self, partition_bytes: usize) -> Wanted {
         let reading = self.chunks.reading();
         let bytes = partition_bytes.min(self.fetch_bytes);
@@ -188,8 +191,8 @@ impl Feed {
         self.has_ended = true;
     }
 
-    /// Takes the partition's part of a response. Only the partition that `is_first` in the request
-    /// is sure to get a batch, if there is one.
+    /// Handles the partition's part of a response. Only the partition that `is_first` in the
+    /// request is guaranteed to receive a batch, if there is one.
     fn take(&mut self, fetched: Fetched, is_first: bool) -> Result<(), FeedError> {
         let offset = self.chunks.reading().offset;
         let code = fetched.error_code;

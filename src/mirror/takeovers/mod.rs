@@ -1,7 +1,11 @@
-//! Takeovers: gathers the partitions whose offsets without records are left out, and gives them to
-//! [`takeover`](truemirror_takeover), one takeover at a time. Gives back the partitions that a dead
-//! process has led. Must not choose between a takeover and fillers:
-//! [`choose`](truemirror_domain::fill::choose) does.
+//! Schedules a mirror's *takeovers*. In a takeover, truemirror briefly joins the destination
+//! cluster as a broker and leads some partitions, so that their logs can skip offsets without
+//! fillers. A partition either *jumps* to a new log start offset, or is fed records from the
+//! source.
+//!
+//! This module batches the waiting partitions and runs one [`takeover`](truemirror_takeover) at a
+//! time. A *tidy* hands back the partitions that a crashed process was leading.
+//! [`choose`](truemirror_domain::fill::choose) decides between a takeover and fillers.
 
 mod chunks;
 mod feed;
@@ -36,7 +40,7 @@ use super::response::{Response, TakeoverOutcome};
 /// if the first partition waits this long.
 const GATHER: Duration = Duration::from_millis(300);
 
-/// The longest time for which clients get their partitions between two takeovers.
+/// The longest time for which the partitions are available to clients between two takeovers.
 const LONGEST_REST: Duration = Duration::from_secs(5);
 
 /// The shortest pause after a takeover with an error. The longest is twice this time, so that two
@@ -46,7 +50,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two attempts to give back the partitions of a dead process.
 const TIDY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Replaces [`TIDY_PAUSE`] after a refusal.
+/// Replaces [`TIDY_PAUSE`] after a rejection.
 const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
 
 /// True if the partition's next offsets without records are left to a takeover, now or soon. Then
@@ -91,7 +95,7 @@ pub(crate) fn delays_appends(
     true
 }
 
-/// The work of a takeover behind offset `end`. `None` if only appends can do it.
+/// What a takeover must do from offset `end` on. `None` if only appends can do it.
 fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Order> {
     let jump = |goal: i64| {
         (goal > end).then_some(Order {
@@ -114,7 +118,7 @@ fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) ->
     }
 
     let hole = queue.next_hole().filter(|hole| hole.first_offset == end)?;
-    // Removed records behind the hole are not recorded as a gap yet.
+    // Deleted records after the hole are not recorded as a gap yet.
     if let Some(start) = logs.source_start.filter(|start| *start > end) {
         return jump(start.min(hole.end_offset));
     }
@@ -206,7 +210,7 @@ pub(super) struct Takeovers {
     is_tidied: bool,
     /// No tidy begins before this time.
     tidy_at: Instant,
-    /// The last error of a tidy that the log has.
+    /// The last error of a tidy that was logged.
     tidy_error: Option<TakeoverError>,
 }
 

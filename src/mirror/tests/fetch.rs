@@ -1,4 +1,5 @@
-//! Responses of the source: errors, replaced logs, holes and backlogs.
+//! Tests how a mirror handles Fetch responses from the source: errors, truncated logs, offsets
+//! without records (holes and gaps), and partitions that are catching up (backlogs).
 
 #![cfg(test)]
 
@@ -14,7 +15,7 @@ fn replaced_from(end: i64) -> FetchOutcome {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_does_not_know_an_epoch_has_not_lost_its_records() {
+async fn an_epoch_unknown_to_the_source_leader_triggers_a_comparison_not_a_failure() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     harness.fetched(key, replaced_from(10));
@@ -35,7 +36,7 @@ async fn a_leader_that_does_not_know_an_epoch_has_not_lost_its_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_is_not_asked_for_the_epoch_of_records_that_were_removed() {
+async fn the_fetch_after_a_gap_sends_no_last_fetched_epoch() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     harness.lead(Side::Source, 1, 2);
@@ -100,7 +101,7 @@ fn hole(harness: &mut Harness, key: PartitionKey) -> Option<(i64, i64)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_batch_behind_it_proves_a_hole() {
+async fn an_empty_fetch_is_not_treated_as_a_hole_until_a_later_batch_arrives() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     for _ in 0..20 {
@@ -121,7 +122,7 @@ async fn only_a_batch_behind_it_proves_a_hole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_open_transaction_behind_a_hole_is_looked_for() {
+async fn empty_fetches_trigger_an_uncommitted_read_only_if_a_transaction_is_open() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     for is_open in [false, true] {
@@ -142,7 +143,7 @@ async fn an_open_transaction_behind_a_hole_is_looked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_lost_only_what_was_not_copied_yet_is_copied_on() {
+async fn source_truncation_fails_the_partition_only_if_it_removes_mirrored_records() {
     for by_offset in [false, true] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -190,7 +191,7 @@ fn end_fetch(harness: &mut Harness, key: PartitionKey, outcome: FetchOutcome) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_small_backlog_backs_off_and_a_small_response_of_the_long_poll_does_not() {
+async fn backlog_fetches_are_subject_to_back_off_but_small_long_poll_responses_are_not() {
     for is_backlog in [false, true] {
         let mut harness = Harness::new();
         let key = harness.mirroring(20);
@@ -205,7 +206,7 @@ async fn a_small_backlog_backs_off_and_a_small_response_of_the_long_poll_does_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_queue_is_a_backlog_until_its_last_batch() {
+async fn a_long_queue_counts_as_a_backlog_until_it_is_empty() {
     let mut harness = Harness::new();
     let key = harness.mirroring(0);
     let mut end = 0;
@@ -223,7 +224,7 @@ async fn a_long_queue_is_a_backlog_until_its_last_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_ends_the_back_off() {
+async fn a_stopping_partition_is_exempt_from_back_off() {
     let mut harness = Harness::new();
     let key = harness.mirroring(20);
     end_fetch(&mut harness, key, with(20, 40));
@@ -232,7 +233,7 @@ async fn a_stop_ends_the_back_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
+async fn a_partition_stays_in_the_backlog_while_it_advances_and_still_lags() {
     let empty = response(40, 40, Vec::new());
     for (outcome, stays) in [(with(20, 30), true), (with(20, 40), false), (empty, false)] {
         let mut harness = Harness::new();
@@ -246,7 +247,7 @@ async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_entries_of_a_queue_count_against_the_memory() {
+async fn queue_entries_count_against_the_memory_limit() {
     let mut harness = Harness::new();
     let key = harness.mirroring(20);
     let outcome = with(20, 40);
@@ -271,7 +272,7 @@ async fn backlogs_leave_memory_for_long_polls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lower_leader_epoch_counts_when_no_response_has_had_the_higher_epoch_for_a_while() {
+async fn a_lower_leader_epoch_is_accepted_only_after_the_higher_one_stops_appearing() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let name = harness.partition(key).name().clone();

@@ -1,5 +1,5 @@
-//! A mirror without brokers. Tests decide which responses arrive, and when. Must not define the
-//! expected results.
+//! The harness for testing a mirror's event loop without brokers. Each test decides which responses
+//! arrive, and when.
 //!
 //! No request of the mirror is ever sent. Time stands still except in [`Harness::pass`], so tests
 //! run under a paused clock.
@@ -94,7 +94,7 @@ impl Harness {
         Self::with_session(Duration::from_secs(3600))
     }
 
-    /// Without a session there is no right to decide.
+    /// With a zero session timeout, the process never holds the lease on its partitions.
     pub(super) fn with_session(session_timeout: Duration) -> Self {
         let cluster = |side| {
             let options = ClusterOptions::new(side, vec!["nowhere:9092".to_owned()]);
@@ -119,7 +119,7 @@ impl Harness {
         harness
     }
 
-    /// Says who leads the partition on one side.
+    /// Sets the leader of the partition on one cluster.
     pub(super) fn lead(&mut self, side: Side, broker: i32, epoch: i32) {
         let partition = PartitionMetadata {
             leader: Some(BrokerId(broker)),
@@ -145,8 +145,8 @@ impl Harness {
         }
     }
 
-    /// The group gives the partition to this process, and the state topic has `state`, which
-    /// `previous_state` came before.
+    /// The group assigns the partition to this process. The state topic has `state`, preceded by
+    /// `previous_state`.
     pub(super) fn own(
         &mut self,
         previous_state: PartitionState,
@@ -179,7 +179,7 @@ impl Harness {
         self.mirror.partitions.get_mut(key).unwrap()
     }
 
-    /// Calls a part for the partition, and takes the steps that follow.
+    /// Calls a component for the partition, and runs the resulting actions.
     pub(super) fn with<T>(
         &mut self,
         key: PartitionKey,
@@ -235,7 +235,7 @@ impl Harness {
             .handle(Response::Partitions(vec![(tag, response)]));
     }
 
-    /// The destination's leader responds where its log ends.
+    /// The destination's leader reports its log end offset.
     pub(super) fn end_read(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
         let tag = partition.tag();
@@ -258,7 +258,7 @@ impl Harness {
         self.agree(key, end);
     }
 
-    /// The destination's log has stood still, and is the source's up to `end`.
+    /// The destination's log has not changed, and equals the source's up to `end`.
     pub(super) fn agree(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
         let tag = partition.tag();
@@ -291,7 +291,7 @@ impl Harness {
         self.with(key, append::holes::fill);
     }
 
-    /// The same, and the destination's log ends in front of the hole.
+    /// Like `fill`, and the destination reports that its log ends just before the hole.
     pub(super) fn begin_fill(&mut self, key: PartitionKey) {
         let hole = self.partition(key).queue().next_hole().unwrap();
         self.fill(key);
@@ -385,7 +385,7 @@ impl Harness {
         })
     }
 
-    /// Time goes by, and timers fire in time.
+    /// Advances the clock in steps, so that timers fire on time.
     pub(super) fn pass(&mut self, time: Duration) {
         let mut left = time;
         while !left.is_zero() {
@@ -395,7 +395,7 @@ impl Harness {
         }
     }
 
-    /// Time goes by while the process stands still.
+    /// Advances the clock in one jump, as if the process were suspended.
     pub(super) fn pass_at_once(&mut self, time: Duration) {
         tokio::time::advance(time).now_or_never();
         self.mirror.fire_timers();

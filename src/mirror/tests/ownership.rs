@@ -1,4 +1,5 @@
-//! Partitions that leave and return, and the permits of their writes.
+//! Tests that a process writes to a partition only while it owns it: when the group revokes and
+//! reassigns the partition, and when the lease that heartbeats renew expires.
 
 #![cfg(test)]
 
@@ -6,7 +7,7 @@ use super::*;
 use crate::ownership::AppendRight;
 
 #[tokio::test(start_paused = true)]
-async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {
+async fn a_write_permit_is_revoked_by_a_lost_lease_a_restart_or_a_reassignment() {
     let ends: [fn(&mut Harness, PartitionKey); 5] = [
         // The mirror has not seen the new membership yet.
         |harness, _| {
@@ -50,7 +51,7 @@ async fn without_the_lease_a_process_only_continues_its_own_appends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_comes_back_before_it_has_left_is_mirrored_on() {
+async fn a_partition_reassigned_before_its_revocation_completes_resumes_mirroring() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let effect = harness.partition(key).machine_mut().fence();
@@ -79,7 +80,7 @@ async fn a_partition_that_comes_back_before_it_has_left_is_mirrored_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_later_failure_of_the_topic_undoes_a_recover() {
+async fn recover_is_undone_only_by_a_topic_failure_that_comes_after_it() {
     // The recover has state epoch 5. It may overtake the owner's write of the new reason.
     for (failed_at, overtakes, is_undone) in [
         (4, true, false),

@@ -1,4 +1,5 @@
-//! Holes in the queue of a partition, and the memory of a queue that stands still.
+//! Tests the queue between fetch and append: filling holes (offsets without records), and freeing
+//! the memory of a stalled queue.
 
 #![cfg(test)]
 
@@ -6,7 +7,7 @@ use truemirror_domain::append::Response as AppendResponse;
 
 use super::*;
 
-/// A partition with a hole from 10 to 20, and records behind it that take all the room that it has.
+/// A partition with a hole from 10 to 20, followed by enough records to fill its queue.
 fn hole_and_records(harness: &mut Harness) -> PartitionKey {
     harness.mirror.cx.parts.config.fetch.partition_max_bytes = 1;
     let key = harness.mirroring(10);
@@ -26,14 +27,14 @@ fn queued(harness: &mut Harness, key: PartitionKey) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_were_dropped_behind_a_hole_are_fetched_once_it_is_filled() {
+async fn records_dropped_while_a_hole_is_being_filled_are_fetched_again_afterwards() {
     let mut harness = Harness::new();
     let key = hole_and_records(&mut harness);
     harness.begin_fill(key);
     harness.pass(Duration::from_secs(5));
     assert_eq!(queued(&mut harness, key), (1, 0));
     assert!(!harness.is_fetching(key), "nothing could be done with it");
-    // Silence, the fence, and the rest.
+    // The log is unchanged, the fencing record is written, and then the rest of the hole.
     harness.end_read(key, 10);
     harness.filled(key, FillResponse::Written);
     harness.end_read(key, 11);
@@ -68,7 +69,7 @@ async fn the_log_end_of_a_deposed_leader_is_ignored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hole_that_may_not_be_filled_holds_no_memory_and_is_not_forgotten() {
+async fn without_the_lease_a_stalled_queue_frees_its_records_but_keeps_its_hole() {
     let mut harness = Harness::with_session(Duration::ZERO);
     let key = hole_and_records(&mut harness);
     harness.pass(Duration::from_secs(5));
@@ -86,7 +87,7 @@ async fn a_hole_that_may_not_be_filled_holds_no_memory_and_is_not_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mirror_without_topics_to_come_waits_for_its_responses_and_ends() {
+async fn a_mirror_whose_topic_channel_closes_awaits_its_responses_and_shuts_down() {
     let mut harness = Harness::new();
     let lane = LaneKey {
         broker: BrokerId(1),
@@ -102,7 +103,7 @@ async fn a_mirror_without_topics_to_come_waits_for_its_responses_and_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetcher_that_found_no_memory_looks_again() {
+async fn a_fetcher_resumes_when_memory_becomes_available() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let all = harness.mirror.memory.share_bytes();
@@ -116,7 +117,7 @@ async fn a_fetcher_that_found_no_memory_looks_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fillers_need_a_whole_and_replicated_log() {
+async fn a_hole_is_filled_only_if_all_earlier_records_are_replicated() {
     // Whether the batch before has acks=all, start of the source's log, end and high watermark of
     // the copy.
     for (case, acks_all, source_start, log_end_offset, high_watermark, is_filled) in [

@@ -1,4 +1,5 @@
-//! The start of a copy: its prefix, and records that another program has removed.
+//! Tests the handling of log start offsets: the *prefix* of fillers before the source's first
+//! record, and records that another program has deleted from the destination.
 
 #![cfg(test)]
 
@@ -6,7 +7,7 @@ use super::*;
 use crate::example::SOURCE_TOPIC_ID;
 
 #[tokio::test(start_paused = true)]
-async fn a_comparison_that_finds_the_prefix_removed_ends_it() {
+async fn prefix_filling_ends_when_a_comparison_finds_the_prefix_already_deleted() {
     let mut harness = Harness::new();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
     harness.step(key, PartitionAction::Reconcile);
@@ -26,7 +27,7 @@ async fn a_comparison_that_finds_the_prefix_removed_ends_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_others_removed_from_the_copy_are_missed() {
+async fn records_deleted_only_on_the_destination_fail_the_partition() {
     for (source_start, read_again, removed_by_us, start, is_missed) in [
         (0, Some(0), 0, 0, false),
         (0, Some(0), 0, 5, true),
@@ -36,7 +37,7 @@ async fn records_that_others_removed_from_the_copy_are_missed() {
         // The last fetch is older than the removal.
         (0, Some(5), 0, 5, false),
         (0, None, 0, 5, false),
-        // A new leader of the source shows what the one before had removed.
+        // A new source leader still has records that the previous one had deleted.
         (3, Some(3), 5, 5, false),
         (3, Some(3), 5, 6, true),
     ] {
@@ -75,7 +76,7 @@ async fn records_that_others_removed_from_the_copy_are_missed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_start_of_a_new_source_topic_is_no_gap_in_the_copy_of_the_old_one() {
+async fn the_log_start_offset_of_a_recreated_source_topic_is_not_treated_as_a_gap() {
     for (listed, is_kept) in [(SOURCE_TOPIC_ID, false), (TopicId([9; 16]), true)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(2);

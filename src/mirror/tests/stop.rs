@@ -1,4 +1,6 @@
-//! Stops with a source that is slow, silent or dead, and with responses that never come.
+//! Tests *stopping* a partition for a switch or failover when the source is slow, unresponsive or
+//! dead, or when responses are lost. A stop first tries to copy the last records, and may then
+//! write a *fence*, a control record that makes brokers reject late appends.
 
 #![cfg(test)]
 
@@ -14,7 +16,7 @@ use crate::offsets::NoEnds;
 const LONG: Duration = Duration::from_secs(30);
 
 impl Harness {
-    /// The source answers, or not, whenever it is asked where its log ends.
+    /// Lets `time` pass, and responds with `end` whenever the source is asked for its end offset.
     fn pass_while_source_says(
         &mut self,
         time: Duration,
@@ -81,7 +83,7 @@ fn stopped_at_50() -> (Harness, PartitionKey) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_shows_the_newest_lag_between_two_fetches() {
+async fn a_stopping_partition_reports_its_current_lag_between_fetches() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     harness.fetched(key, response(100, 100, Vec::new()));
@@ -91,7 +93,7 @@ async fn a_stop_shows_the_newest_lag_between_two_fetches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_responds_is_not_dead_because_nothing_is_fetched() {
+async fn a_stop_keeps_waiting_for_a_responsive_source_while_fetches_are_held_up() {
     // The queue waits for a slow destination.
     let (mut harness, key) = stopped_at_50();
     harness.queue(key, 50);
@@ -127,7 +129,7 @@ async fn a_source_that_responds_is_not_dead_because_nothing_is_fetched() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_has_answered_during_the_stop_gets_the_full_wait() {
+async fn a_source_that_has_responded_during_the_stop_is_given_the_full_timeout() {
     for fault in [NoEnds::Refused, NoEnds::Silent] {
         let (mut harness, key) = stopped_at_50();
         harness.pass_while_source_says(Duration::from_secs(59), key, Err(fault));
@@ -138,7 +140,7 @@ async fn a_source_that_has_answered_during_the_stop_gets_the_full_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_refuses_connections_holds_up_a_stop_for_less_time_than_a_silent_one() {
+async fn a_stop_gives_up_sooner_on_connection_refused_than_on_a_timeout() {
     let seconds = Duration::from_secs;
     for (fault, waits, gone) in [
         (NoEnds::Refused, Duration::from_millis(500), seconds(1)),
@@ -156,9 +158,9 @@ async fn a_source_that_refuses_connections_holds_up_a_stop_for_less_time_than_a_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_was_dead_is_asked_once_more_before_a_stop_gives_up_its_records() {
-    // Whether the source has ever answered this process, its silence in seconds, its answer now,
-    // and whether the stop gives up.
+async fn a_stop_retries_a_source_known_to_be_dead_once_before_giving_up() {
+    // Whether the source has ever responded to this process, the seconds since then, its response
+    // now, and whether the stop gives up.
     for (has_answered, silent_for, answer, gives_up) in [
         (false, 0, Ok(50), false),
         (false, 30, Ok(50), false),
@@ -186,7 +188,7 @@ async fn a_source_that_was_dead_is_asked_once_more_before_a_stop_gives_up_its_re
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_timed_out_while_the_process_was_frozen_does_not_end_the_copy() {
+async fn a_timeout_while_the_process_was_suspended_does_not_make_a_stop_give_up() {
     let (mut harness, key) = stopped_at_50();
     harness.pass(Duration::from_secs(1));
     tokio::time::advance(LONG).await;
@@ -195,7 +197,7 @@ async fn a_request_that_timed_out_while_the_process_was_frozen_does_not_end_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_whose_records_do_not_come_is_given_up_at_last() {
+async fn a_stop_eventually_gives_up_on_a_source_that_responds_but_sends_no_records() {
     let (mut harness, key) = stopped_at_50();
     harness.pass_while_source_says(LONG, key, Ok(70));
     assert_eq!(harness.goal(key), Some(50));
@@ -204,7 +206,7 @@ async fn a_source_whose_records_do_not_come_is_given_up_at_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_response_that_never_comes_to_a_control_batch_holds_up_no_stop_and_no_pause() {
+async fn a_lost_control_batch_response_does_not_block_a_stop_pause_or_handover() {
     use PartitionState as S;
     for (recorded, state) in [
         (S::Stopping, stopping(Stop::Drain)),
@@ -240,7 +242,7 @@ async fn a_response_that_never_comes_to_a_control_batch_holds_up_no_stop_and_no_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_owner_writes_no_control_record_once_it_has_the_end_of_the_source() {
+async fn a_new_owner_stops_without_a_control_record_if_it_has_caught_up_with_the_source() {
     for source_end in [Ok(10), Err(NoEnds::Refused)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -255,7 +257,7 @@ async fn a_new_owner_writes_no_control_record_once_it_has_the_end_of_the_source(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fence_waits_for_the_right_to_write_it() {
+async fn a_stop_writes_its_fencing_record_only_while_the_process_holds_the_lease() {
     for failed in [false, true] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -276,7 +278,7 @@ async fn a_fence_waits_for_the_right_to_write_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_fence_is_written_to_a_topic_that_an_operator_has_created_under_the_name() {
+async fn a_stop_writes_no_fencing_record_to_a_recreated_destination_topic() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let destination = &harness.mirror.cx.parts.destination;
@@ -292,7 +294,7 @@ async fn no_fence_is_written_to_a_topic_that_an_operator_has_created_under_the_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_of_a_stop_that_was_refused_is_written_again() {
+async fn a_rejected_state_write_during_a_stop_is_retried() {
     use PartitionState as S;
     let end = stopping(Stop::End { end: 11 });
     for (state, wanted, found) in [
@@ -326,7 +328,7 @@ async fn a_state_of_a_stop_that_was_refused_is_written_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_another_has_begun_copies_the_last_records_as_well() {
+async fn a_stop_begun_by_another_process_still_copies_the_last_records() {
     use PartitionState as S;
     for (before, copies) in [
         (S::Mirroring, true),

@@ -1,4 +1,5 @@
-//! Takeovers: when a partition asks for one, what it may do meanwhile, and how it goes on.
+//! Tests *takeovers*, in which truemirror briefly leads a destination partition as a broker to skip
+//! offsets: when a partition requests one, what it may do meanwhile, and how it resumes.
 
 #![cfg(test)]
 
@@ -56,7 +57,7 @@ impl Harness {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_slow_hole_gets_a_takeover() {
+async fn a_takeover_is_used_only_for_holes_that_would_be_slow_to_fill() {
     for (end_offset, is_led) in [(1_000, false), (60_000_000, true)] {
         let mut harness = Harness::with_takeover();
         let key = harness.before_hole(end_offset);
@@ -67,7 +68,7 @@ async fn only_a_slow_hole_gets_a_takeover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
+async fn a_partition_is_idle_during_a_takeover_and_compares_its_log_afterwards() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     assert_eq!(
@@ -98,7 +99,7 @@ async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_waits_for_a_running_takeover_only() {
+async fn a_pause_waits_for_a_takeover_only_if_it_has_started() {
     for has_begun in [false, true] {
         let mut harness = Harness::with_takeover();
         let key = harness.before_hole(60_000_000);
@@ -132,7 +133,7 @@ async fn a_stop_reads_the_log_only_after_the_takeover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_refusal_control_records_fill_the_hole() {
+async fn control_records_fill_the_hole_after_a_takeover_is_rejected() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     harness.pass(TICK);
@@ -146,7 +147,7 @@ async fn after_a_refusal_control_records_fill_the_hole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prefix_above_the_limit_jumps_or_waits() {
+async fn offsets_above_prefix_limit_are_skipped_by_a_takeover_or_wait_for_one() {
     let mut harness = Harness::with_takeover();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
     harness.step(key, PartitionAction::Reconcile);
