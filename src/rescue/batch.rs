@@ -1,4 +1,5 @@
-//! Collects records into batches for a rescue topic, or for their way back. Must not write them.
+//! Groups records into size-limited batches, both for writing them to a rescue topic (where records
+//! are saved before a repair removes them) and for replaying them from there.
 
 use bytes::Bytes;
 use truemirror_wire::records::Record;
@@ -6,11 +7,11 @@ use truemirror_wire::records::Record;
 /// The bytes of one batch of the rescue topic. A larger record has a batch of its own.
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// The most bytes that a record needs besides key, value and its own headers: lengths, deltas and
-/// our three headers.
+/// An upper bound on the bytes that a record needs besides its key, value and own headers: lengths,
+/// deltas and our three headers.
 const RECORD_OVERHEAD: usize = 160;
 
-/// The most bytes for the two lengths of a header.
+/// An upper bound on the bytes for the two lengths of a header.
 const HEADER_OVERHEAD: usize = 10;
 
 #[derive(Default)]
@@ -40,7 +41,7 @@ impl Batcher {
     }
 }
 
-/// The most bytes that the record takes in the rescue topic.
+/// An upper bound on the record's size in the rescue topic.
 pub(super) fn largest_size(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let own_parts = [RECORD_OVERHEAD, length(&record.key), length(&record.value)];

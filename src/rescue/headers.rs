@@ -1,5 +1,5 @@
-//! The three headers that keep the old position of a rescued record, in both directions. Must not
-//! read or write a log.
+//! When a record is saved to a rescue topic, three headers preserve its original partition, offset
+//! and timestamp. This file adds them, and removes them again to restore the record for a replay.
 
 use std::str::FromStr;
 
@@ -27,8 +27,9 @@ pub(crate) fn with_old_position(record: &Record, partition: i32, now_ms: i64) ->
     }
 }
 
-/// A record of this partition of a rescue topic as it was before, with its old offset. `None` if no
-/// rescue has written it. Its producer can have used the same names: the last headers are ours.
+/// Restores a record from this partition of a rescue topic, including its original offset. `None`
+/// if no rescue has written it. Its producer may have used the same header names, so only the last
+/// headers are taken as ours.
 pub(crate) fn original(mut saved: Record, partition: i32) -> Option<Record> {
     saved.timestamp = pop_number(&mut saved.headers, TIMESTAMP_HEADER)?;
     saved.offset = pop_number(&mut saved.headers, OFFSET_HEADER)?;

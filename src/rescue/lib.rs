@@ -1,10 +1,11 @@
-//! Copies the records that only the destination has to a rescue topic there, before their log is
-//! deleted or cut; `replay` sends them back. Must not delete or cut a log, and not decide when to
-//! do so.
+//! Saves records before a repair destroys them. After a failover, the old cluster may have records
+//! that were never mirrored. Before its topic is truncated or deleted, they are copied to a *rescue
+//! topic* on the same cluster, from which `replay` can send them to the active cluster. In this
+//! crate, the *destination* is the cluster under repair.
 //!
-//! The rescue topic has the same partitions. Its last record says how far a partition was saved, so
-//! that another process continues after a crash. A record is saved once, because the appender knows
-//! the end of each rescue partition.
+//! The rescue topic has the same partitions as the topic. Its last record tells how far a partition
+//! was saved, so that another process can continue after a crash. Each record is saved only once,
+//! because the appender knows the end offset of each rescue partition.
 
 mod batch;
 mod headers;
@@ -43,17 +44,18 @@ use self::shifted::Originals;
 pub use self::topic::RescueTopic;
 use self::writer::Writer;
 
-/// The most passes over a topic. Each pass saves what other programs have written since the last.
+/// The maximum number of passes over a topic. Each pass saves what other programs have written
+/// since the previous one.
 const MOST_PASSES: u32 = 10;
 
-/// Why records could not be saved. Nothing may be deleted or cut then.
+/// Why records could not be saved. Nothing may be deleted or truncated then.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RescueError {
     /// One of the logs cannot be read.
     #[error("cannot read the records to save")]
     Read(#[from] ReadError),
-    /// A leader does not say where its log begins and ends.
+    /// A leader did not report its start and end offsets.
     #[error("{partition}: the leader did not report the end offset")]
     Ends {
         /// The partition.
@@ -65,7 +67,7 @@ pub enum RescueError {
     /// The destination cannot be reached.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The destination refuses records in the rescue topic, or another program writes there.
+    /// The destination rejects writes to the rescue topic, or another program writes to it.
     #[error("cannot write to {partition}")]
     Append {
         /// The partition of the rescue topic.
@@ -83,7 +85,7 @@ pub enum RescueError {
         #[source]
         source: EncodeError,
     },
-    /// The rescue topic did not take the records in time.
+    /// The rescue topic did not accept the records in time.
     #[error("{partition} did not accept the records within {after:?}")]
     Late {
         /// The partition of the rescue topic.
@@ -91,7 +93,7 @@ pub enum RescueError {
         /// The time limit.
         after: Duration,
     },
-    /// Other programs write to the topic without a pause.
+    /// Other programs keep writing to the topic.
     #[error("other programs keep writing to the destination topic {topic}; stop them")]
     Busy {
         /// The topic.
@@ -107,7 +109,7 @@ pub enum RescueError {
 pub struct RescueParts {
     /// The cluster that keeps its log.
     pub source: Cluster,
-    /// The cluster whose log is to be deleted or cut.
+    /// The cluster whose log is to be deleted or truncated.
     pub destination: Cluster,
     /// The topic.
     pub topic: Arc<str>,
@@ -175,7 +177,7 @@ impl Rescue {
         })
     }
 
-    /// Saves records without a look at the source, which has deleted the topic.
+    /// Saves records without consulting the source, which has deleted the topic.
     #[must_use]
     #[doc(hidden)]
     pub fn without_original(self) -> Self {
@@ -273,8 +275,9 @@ impl Rescue {
         self.save(&partition, &bounds, from, pick).await
     }
 
-    /// Saves the records at these `offsets` while they fit into `room`, and takes their bytes off
-    /// it. Several partitions can share the room. Returns the offset up to which this one is saved.
+    /// Saves the records at these `offsets` as long as they fit into the byte budget `room`, and
+    /// subtracts their size from it. Several partitions can share the budget. Returns the offset up
+    /// to which this one is saved.
     #[doc(hidden)]
     pub async fn save_within(
         &self,
@@ -325,7 +328,7 @@ impl Rescue {
         let logs = BySide::from_fn(|side| self.parts.log(side, partition));
         // The source's records from the first foreign record on, once there is such a record.
         let mut originals = None;
-        // The same from a batch on that may be misplaced, for as long as the records match.
+        // The same from a possibly misplaced batch on, for as long as the records match.
         let mut misplaced = None;
         let mut batcher = Batcher::default();
         let mut writer = None;
@@ -362,8 +365,8 @@ impl Rescue {
                     continue;
                 };
 
-                // Behind the first foreign record, copies have other offsets than their originals.
-                // Such a copy is skipped only if the source has the same record.
+                // After the first foreign record, mirrored records have other offsets than their
+                // originals. Such a record is skipped only if the source has the same one.
                 if !pair.is_copy() {
                     originals
                         .get_or_insert_with(|| originals_from(record.offset, &logs.source, bounds));
@@ -409,7 +412,7 @@ impl Rescue {
         writer.write(records).await
     }
 
-    /// A writer that goes on behind the records that an earlier attempt has saved.
+    /// A writer that continues after the records that an earlier attempt has saved.
     async fn open_writer(
         &self,
         write_cluster: &Cluster,

@@ -1,5 +1,5 @@
-//! Opens both logs of a partition, and reads their ends. Must not write, nor search where they
-//! part: `verify::surplus` does.
+//! Opens a partition's log on both clusters and reads their start and end offsets, so that a rescue
+//! can find and save the records that only the destination has.
 
 use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;

@@ -1,6 +1,7 @@
-//! Recognises records that both logs have at different offsets. A copy lands too late behind the
-//! record of another writer, and too early if an overlapped request is misplaced. The source has
-//! these records, so they need no rescue, and a replay would duplicate them.
+//! Recognises records that both logs have, but at different offsets. A mirrored record is shifted
+//! up if another producer's record got in before it, and down if an election misplaced it.
+//! The source has these records, so they need not be saved before a repair, and replaying them
+//! would create duplicates.
 
 use std::collections::VecDeque;
 
@@ -27,7 +28,8 @@ impl Originals {
         }
     }
 
-    /// Takes the next original and returns true, if `copy` is that record at another offset.
+    /// If `copy` is the next source record at another offset, consumes that record and returns
+    /// true.
     pub(super) async fn take(&mut self, copy: &Record) -> Result<bool, ReadError> {
         while self.buffered.is_empty()
             && let Some(batch) = self.reader.next().await?

@@ -1,5 +1,5 @@
-//! Creates a rescue topic with the largest batches that the destination allows. Must not write
-//! records.
+//! Creates a *rescue topic*, in which records are saved before a repair removes them. It has
+//! unlimited retention and the largest `max.message.bytes` that the cluster allows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const CONFIGS: [(&str, &str); 4] = [
 ];
 
 /// The default of `socket.request.max.bytes`. With this limit, every record fits that such a broker
-/// takes at all.
+/// accepts at all.
 const LARGEST_BATCH: i64 = 100 << 20;
 
 /// A rescue topic that does not exist yet.

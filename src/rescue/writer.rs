@@ -1,5 +1,6 @@
-//! Appends records to one partition of a rescue topic, each of them once. Must not choose the
-//! records.
+//! Appends records to one partition of a *rescue topic*, where they are saved before a repair
+//! removes them. Each record is written exactly once, even across crashes: the header of the last
+//! saved record tells where to continue.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use truemirror_wire::records::Record;
 use super::headers::{original, with_old_position};
 use super::{RescueError, RescueParts};
 
-/// Takes the place of a mirror's name in the producer id of a rescue partition.
+/// Used instead of a mirror's name to derive the producer ID of a rescue partition.
 const PRODUCER_OWNER: &str = "\u{0}rescue";
 
 /// The time limit for one batch, with elections and lost responses.
@@ -78,9 +79,9 @@ impl Writer {
         Some(last.offset)
     }
 
-    /// `in_log` is the record that the rescued log has at [`Writer::last_saved_offset`] now. If it
-    /// is not the saved one, the log was cut since. Its offsets then have other records, and none
-    /// of them counts as saved.
+    /// `in_log` is the record that the rescued log now has at [`Writer::last_saved_offset`]. If it
+    /// is not the saved one, the log has been truncated since. Its offsets then hold other records,
+    /// and none of them counts as saved.
     pub(super) fn confirm_last_saved(&mut self, in_log: Option<&Record>) {
         let both_records = self.last_saved.as_ref().zip(in_log);
         let is_same = both_records.is_some_and(|(saved, in_log)| {
@@ -151,8 +152,8 @@ impl Writer {
     async fn settle(&mut self) -> Result<(), RescueError> {
         loop {
             match self.appender.settle().await {
-                // A rescue partition has no original to compare with. Its last record says how far
-                // it is.
+                // A rescue partition has no original to compare with. Its last record tells how
+                // much has been saved.
                 Standing::Compare { log_end_offset } => {
                     self.read_last(log_end_offset).await?;
                     self.appender.compared(Comparison::Equal);

@@ -1,5 +1,6 @@
-//! Reads both clusters of a mirror for a replay: their rescue topics, and where clients use each
-//! topic. Must not choose the rescue topics to send.
+//! Reads what a *replay* needs from both clusters of a mirror. A replay sends the records in a
+//! *rescue topic*, which were saved before a repair removed them, to the cluster that clients now
+//! use. This file lists the rescue topics, and finds that active cluster for each topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub enum ClustersError {
     AnotherSource(String),
 }
 
-/// Why a topic cannot get its rescued records now.
+/// Why rescued records cannot be replayed to a topic now.
 #[derive(Debug, thiserror::Error)]
 pub enum Unwritable {
     #[error(
@@ -88,8 +89,8 @@ async fn read_cluster(
     Ok((listed, states))
 }
 
-/// By topic, in words: the offsets that producers have written to the source after a stop. Without a
-/// pair, no repair saves them in a rescue topic by itself.
+/// By topic, as text: the offsets that producers have written to the source after mirroring was
+/// stopped. Without a pair, no repair saves them to a rescue topic automatically.
 pub async fn late_offsets(
     config: &Config,
     mirror: &Mirror,
@@ -138,8 +139,8 @@ pub struct Clusters<'c> {
 }
 
 impl<'c> Clusters<'c> {
-    /// `None` for a mirror without a pair and without a rescue topic. Its source may be gone for
-    /// good, and must not keep the other mirrors from their replay.
+    /// `None` for a mirror without a pair and without a rescue topic. Its source may be gone
+    /// permanently, and that must not block the replays of other mirrors.
     pub async fn read(config: &Config, mirror: &'c Mirror) -> Result<Option<Self>, ClustersError> {
         let names = config.cluster_names(mirror);
         let (destination, destination_states) =
@@ -188,7 +189,8 @@ impl<'c> Clusters<'c> {
         self.sites.as_ref()
     }
 
-    /// The rescue topics of the mirror and of its pair. Those of one topic have the order of time.
+    /// The rescue topics of the mirror and of its pair. Those of one topic are in chronological
+    /// order.
     pub fn rescue_topics(&self) -> Vec<RescueTopic> {
         let mut found = Vec::new();
         for (side, listed) in self.listed.iter() {
@@ -258,7 +260,8 @@ impl<'c> Clusters<'c> {
             return Err(Unwritable::Missing { cluster });
         };
 
-        // A replayed record would take an offset of a copy, or meet its held configs.
+        // A replayed record would take an offset that mirroring needs, or be subject to the
+        // mirror's config overrides.
         let mut records = records_of(&self.states[side], &target.topic).into_iter();
         if let Some((mirror, _)) = records.find(|(_, record)| record.is_unfinished()) {
             return Err(Unwritable::Copy { cluster, mirror });
@@ -272,7 +275,7 @@ impl<'c> Clusters<'c> {
         })
     }
 
-    /// Also those at the source of a mirror without a pair, which a way back by hand has left.
+    /// Includes those on the source of a mirror without a pair, which a manual failback has left.
     fn rescue_topics_of(&self, topic: &str) -> Vec<Place> {
         let mut found = Vec::new();
         for (side, listed) in self.listed.iter() {

@@ -1,4 +1,5 @@
-//! Why a replay ends before its last record, with the remedy. Must not print.
+//! The errors that end a *replay*, which sends the records saved in a rescue topic to the active
+//! cluster. The messages tell the operator what to do.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use truemirror_wire::error_code::ErrorCode;
 
 const GRANTS: &str = "truemirror check --grants --for replay prints the required ACLs";
 
-/// The next call goes on behind the records that were committed before the error.
+/// Why a replay failed. The next run continues after the records that were committed before the
+/// error.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
     #[error(transparent)]

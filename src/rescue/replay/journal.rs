@@ -1,9 +1,10 @@
-//! The journal: a topic in which each transaction of a replay records how far it has come. Must not
-//! choose the records of a replay.
+//! The replay *journal*: a topic that records how far each rescue topic has been replayed to the
+//! active cluster. Every transaction of a replay writes one entry along with its records, so no
+//! record is sent twice.
 //!
-//! The offset of a consumer group would expire after a week, and a second call would then send
-//! everything again. No mirror copies the journal. Each cluster has the entries about the records
-//! that it has got, so readers take the journals of both clusters together.
+//! A committed offset would not do, because it expires after a week and a second run would then
+//! send everything again. The journal is not mirrored. Each cluster has the entries for the records
+//! that it has received, so readers combine the journals of both clusters.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use super::place::{NamedCluster, PATIENCE, PAUSE, Place};
 /// The journal also works with create times, if a policy rejects this config.
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
-/// No broker deletes an entry, and none refuses it for the clock of its host.
+/// With these configs, brokers never delete an entry, nor reject one because of the host's clock.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     (TIMESTAMP_TYPE, "LogAppendTime"),
@@ -40,7 +41,7 @@ const CONFIGS: [(&str, &str); 4] = [
 /// The value of a record of the journal, as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
-    /// The topic that gets the records.
+    /// The topic that receives the records.
     topic: String,
     rescue_topic: String,
     rescue_topic_id: String,
@@ -51,12 +52,13 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub(super) enum Step {
-    /// Only beside the rescue topic: the journal with this topic id gets the progress.
+    /// Written only on the cluster that has the rescue topic: progress is recorded in the journal
+    /// with this topic ID.
     Begun {
         journal_id: String,
     },
     Sent(Sent),
-    /// All partitions are sent, and the keys that raced are named.
+    /// All partitions are sent, and the keys that were written concurrently have been reported.
     Complete {
         sum_of_ends: i64,
     },
@@ -80,10 +82,10 @@ pub(super) struct Sent {
     /// Each record of the rescue partition below this offset is sent or left out.
     pub(super) position: i64,
     pub(super) producer_id: i64,
-    /// The offsets that the records of this transaction have got.
+    /// The offsets that the records of this transaction received.
     pub(super) offsets: Vec<Range<i64>>,
-    /// The first rescue topic that has had these records, which tells their age. It is an older
-    /// one than that of the entry if a failover has lost the records again.
+    /// The first rescue topic that held these records, which tells their age. It is older than the
+    /// entry's rescue topic if a failover has lost the records again.
     pub(super) origin: String,
     /// The last of `rescue_topics`. Version 0.4.0 reads and writes only this name.
     pub(super) newest_rescue_topic: String,
@@ -112,7 +114,7 @@ impl Entry {
             offset: 0,
             timestamp: truemirror_host::wall_clock_ms(),
             key: Some(self.rescue_topic.clone().into()),
-            // Only a map with other keys than strings has no JSON.
+            // Serialization can fail only for a map with non-string keys.
             value: serde_json::to_vec(self).ok().map(Into::into),
             headers: Vec::new(),
         }
@@ -127,12 +129,12 @@ fn is_recorded_as(listed: TopicId, hexadecimal: &str) -> bool {
     u128::from_str_radix(hexadecimal, 16).is_ok_and(|id| TopicId(id.to_be_bytes()).may_be(listed))
 }
 
-/// How far a reader goes in a journal with an open transaction.
+/// How far to read a journal that has an open transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// It ends at that transaction, and can miss the newest entries.
+    /// Stop at that transaction, which may miss the newest entries.
     Decided,
-    /// It waits for the end of that transaction.
+    /// Wait for that transaction to end.
     Everything,
 }
 
@@ -261,7 +263,7 @@ impl Journal {
         Ok(())
     }
 
-    /// True if a replay has ended, and the rescue topic has got no record since.
+    /// True if a replay has completed, and the rescue topic has received no record since.
     pub fn is_complete(&self, rescue_topic: &str, topic_id: TopicId, sum_of_ends: i64) -> bool {
         let complete = Step::Complete { sum_of_ends };
         self.steps_of(rescue_topic, topic_id)
@@ -298,7 +300,7 @@ impl Journal {
     }
 
     /// The transactions into one partition of the topic of `rescue`, from all its rescue topics.
-    /// Those of one cluster have the order of time.
+    /// Those of one cluster are in chronological order.
     pub(super) fn transactions(&self, rescue: &Place, index: i32) -> Vec<Transaction<'_>> {
         // The topic of an entry will not do: a prefix gives it another name at each cluster.
         let topic = rescued_topic(&rescue.topic, []);
@@ -315,12 +317,13 @@ impl Journal {
         transactions
     }
 
-    /// The offset of a rescue partition at which its replay goes on.
+    /// The offset in a rescue partition at which its replay resumes.
     pub(super) fn position(&self, rescue: &Place, index: i32) -> i64 {
         position_after(&self.transactions(rescue, index), rescue)
     }
 
-    /// The first offset of a partition of `sibling` whose record can be a twin of one in `rescue`.
+    /// The first offset in a partition of `sibling` whose record may be a duplicate of one in
+    /// `rescue`.
     ///
     /// If a replay has written to their cluster between both rescues, a record that was sent before
     /// the second rescue can have landed at its old offset. `rescue` then has it because it was
@@ -353,9 +356,9 @@ pub(super) enum Writer {
     Mirror,
 }
 
-/// The offsets of one log that have replayed records. An offset alone proves nothing: after a
-/// failover that has lost these records, clients get the same offsets. So the producer must fit
-/// too.
+/// The offsets of one log that hold replayed records. An offset alone proves nothing: after a
+/// failover that has lost these records, clients write to the same offsets. So the producer must
+/// match too.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replayed {
     spans: Vec<(Writer, Range<i64>)>,
@@ -446,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replayed_record_has_the_offset_and_the_producer_of_its_entry() {
+    fn a_record_counts_as_replayed_only_if_offset_and_producer_match_the_journal() {
         let mut replayed = Replayed::default();
         replayed.add(Writer::Replay(ProducerId(7)), &[10..12, 14..15]);
         replayed.add(Writer::Mirror, &[11..13, 30..40]);

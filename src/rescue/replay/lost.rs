@@ -1,7 +1,8 @@
-//! Finds records that a replay has sent, and that a failover has lost again. Must not send records.
+//! Keeps a replay of rescued records in order if a second failover has lost some of the records
+//! that it had already sent.
 //!
-//! The journal counts such records as sent, and they come back through a new rescue topic. All
-//! records that were still waiting at that time belong behind them.
+//! The replay's journal counts such records as sent, and they come back through a new rescue topic.
+//! All records that were still waiting at that time must be sent after them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ pub(super) struct LostAgain<'j> {
 }
 
 impl<'j> LostAgain<'j> {
-    /// `runs` are runs of `rescue`, and `transactions` belong to their partition.
+    /// `runs` are parts of `rescue`, and `transactions` are the journal's entries for their
+    /// partition.
     pub(super) fn find(transactions: &[Transaction<'j>], rescue: &Place, runs: &[Run]) -> Self {
         let mut spans = Vec::new();
         for Transaction { sent, .. } in transactions.iter().filter(|one| one.may_be_in(rescue)) {
@@ -118,8 +120,9 @@ async fn is_only_at_standby(
         return Ok(true);
     }
 
-    // A copy belongs to no transaction, unlike the control record of a stop. An offset without a
-    // batch proves no loss, because retention or the cleaner can have removed the copy.
+    // A mirrored batch is never transactional, unlike the control record of a stop. An offset
+    // without a batch does not prove a loss, because retention or the cleaner may have removed the
+    // copy.
     let is_copy =
         |batch: &VisibleBatch| is_of_truemirror(batch.producer_id) && !batch.transactional;
     let at_active = batch_at(&route.target, index, offset).await?;

@@ -1,9 +1,10 @@
-//! Sends the records of a rescue topic to their topic at the active cluster. Must not choose the
-//! rescue topics, nor delete anything. `clusters` finds that cluster.
+//! `truemirror replay`: sends the records of a *rescue topic*, which were saved before a repair
+//! removed them, to their topic on the active cluster. It first *surveys* the rescue topic for
+//! risks, such as overwriting newer values in a compacted topic. It deletes nothing.
 //!
-//! Each record arrives once, because a transaction has its records together with their entry in the
-//! journal. All replays into a topic have the same transactional id. A call takes this id before it
-//! reads the journal, so no earlier call can commit behind its back.
+//! Each record arrives exactly once, because every transaction writes its records together with a
+//! progress entry in the *journal* topic. All replays into a topic share one transactional ID. A
+//! run initializes this ID before it reads the journal, which fences all earlier runs.
 
 pub mod clusters;
 mod error;
@@ -42,7 +43,7 @@ pub use self::samples::are_computed_again;
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
 
-/// A compacted topic counts as quiet if it gets no record for so long.
+/// A compacted topic counts as idle if it receives no record for this long.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 
 /// Another rescue topic of the same topic. An interrupted repair can have saved a record in both.
@@ -55,7 +56,7 @@ pub struct Sibling {
     pub goes_first: bool,
 }
 
-/// The reaction of a replay to the [doubts](Doubt) of a compacted topic.
+/// What a replay does if there are warnings about a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDoubt {
     Refuse,
@@ -142,7 +143,8 @@ impl Prepared<'_> {
             .await
     }
 
-    /// Ends the task of a rescue topic that is sent. No later call looks at its keys again.
+    /// Marks the rescue topic as completely replayed, which clears its required action. No later
+    /// run checks its keys again.
     #[boxed]
     pub async fn complete(&mut self, outcome: &mut ReplaySummary) -> Result<(), ReplayError> {
         let sum_of_ends = self.survey.sum_of_ends;
@@ -372,7 +374,8 @@ impl Replay {
         }))
     }
 
-    /// The doubts that concern all partitions. `before` has the active logs a while ago.
+    /// The warnings that concern all partitions. `before` has the offsets of the active logs from a
+    /// moment ago.
     async fn doubts_of_topic(&self, before: &[Bounds]) -> Result<Vec<Doubt>, ReplayError> {
         let now = self.route.target.all_bounds().await?;
         let is_written =

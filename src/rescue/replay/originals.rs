@@ -1,5 +1,6 @@
-//! Reads rescued records as they were before their rescue, and finds the same records in other
-//! logs. Must not send records.
+//! Reads records from a rescue topic, restored to their original offset, timestamp and headers. A
+//! `Finder` then checks whether the active topic or another rescue topic has the same record, so
+//! that a replay does not send it twice.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
@@ -58,8 +59,8 @@ impl RescueReader {
     }
 }
 
-/// A part of a rescue partition in which the old offsets rise. A rescue begins another run if the
-/// log has changed since its interruption.
+/// A part of a rescue partition in which the original offsets ascend. An interrupted rescue begins
+/// a new run if the log has changed in the meantime.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) log: Log,
@@ -100,7 +101,7 @@ impl Run {
         Ok(runs)
     }
 
-    /// This run, of which a [`Finder`] sees only the old offsets below `end`.
+    /// Limits this run, so that a [`Finder`] sees only the original offsets below `end`.
     pub(super) fn below(mut self, end: i64) -> Self {
         let last = end.saturating_sub(1).min(*self.old_offsets.end());
         self.old_offsets = *self.old_offsets.start()..=last;
@@ -120,12 +121,12 @@ impl Run {
 enum Haystack {
     /// With the old offsets that count.
     Rescue(RescueReader, RangeInclusive<i64>),
-    /// A replayed record can land at the old offset of its twin, so such records do not count.
+    /// A replayed record can land at its own original offset, so replayed records do not count.
     Active(VisibleReader, Replayed),
 }
 
-/// Tells whether a log has records at their old offsets. It only reads forward, so the offsets of
-/// the questions must rise.
+/// Tells whether a log has given records at their original offsets. It only reads forward, so they
+/// must be looked up in ascending order.
 pub(super) struct Finder {
     haystack: Haystack,
     buffered: VecDeque<Record>,

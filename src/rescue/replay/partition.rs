@@ -1,5 +1,6 @@
-//! Goes through the rescued records of one partition, and sends those that the active log lacks.
-//! Must not decide whether the replay may begin.
+//! Replays one partition of a rescue topic: sends each saved record to the active cluster, unless
+//! it is already there or was saved twice. In a compacted topic, a record is also skipped if a
+//! client has since written a newer value for its key.
 
 use bytes::Bytes;
 use truemirror_domain::replay::keys::NewerKeys;
@@ -53,7 +54,7 @@ enum Fate {
     Send,
 }
 
-/// The logs in which the records of one run may be already.
+/// The logs that may already contain the records of one run.
 struct Twins {
     active: Finder,
     rescued: Vec<Finder>,
@@ -86,7 +87,8 @@ impl PartitionReplay<'_, '_> {
     pub(super) async fn replay(mut self, runs: &[Run]) -> Result<(), ReplayError> {
         let replayed = self.replay_runs(runs).await;
 
-        // The transactions in front of an error count, and their keys can have raced.
+        // The transactions before an error stay committed, and clients may have written their keys
+        // concurrently.
         self.count_committed();
         if replayed.is_err()
             && let Some(sender) = &mut self.sender

@@ -1,5 +1,6 @@
-//! A topic at one of the two clusters of a replay, with the ends of its logs. Must not read
-//! records.
+//! The types that locate a topic for a replay of rescued records: a topic on one of the two
+//! clusters, with lookups of its offsets, and the `Route` from a rescue topic to the active
+//! cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,11 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::error::ReplayError;
 
-/// The longest wait for a leader, and for the end of a transaction in front of the records to read.
-/// It is longer than the transaction of a killed replay lives.
+/// The longest wait for a leader, and for the end of a transaction that precedes the records to
+/// read. It exceeds the transaction timeout of a killed replay.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The pause between two questions for a leader.
+/// The pause between two leader lookups.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 /// A cluster with its name for operators.
@@ -68,7 +69,7 @@ impl NamedCluster {
     }
 }
 
-/// A topic at a cluster.
+/// A topic on a particular cluster.
 #[derive(Clone, Debug)]
 pub struct Place {
     pub site: NamedCluster,
@@ -87,7 +88,7 @@ pub struct Route {
     pub standby: NamedCluster,
     /// The name of the topic there.
     pub standby_topic: Arc<str>,
-    /// All rescue topics of the topic at both clusters, in the order of time.
+    /// All rescue topics of the topic on both clusters, in chronological order.
     pub rescue_topics: Vec<Place>,
 }
 
@@ -120,7 +121,8 @@ impl Place {
             .with_patience(PATIENCE)
     }
 
-    /// The sum of the high watermarks: for a rescue topic, the number of records that it has got.
+    /// The sum of the high watermarks. For a rescue topic, this is the number of records that it
+    /// has received.
     pub async fn sum_of_ends(&self) -> Result<i64, ReplayError> {
         let bounds = self.all_bounds().await?;
         Ok(bounds.iter().map(|bounds| bounds.end).sum())

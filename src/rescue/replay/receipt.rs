@@ -1,8 +1,8 @@
-//! Records a replay in the journal beside its rescue topic. Must not send rescued records.
+//! Leaves a *receipt* for a replay of rescued records on the cluster that has the rescue topic.
 //!
-//! The progress of a replay is on the active cluster, and is lost if that cluster is built anew. The
-//! receipt lasts as long as the rescue topic: it says that a replay has begun, and later that both
-//! clusters have its records.
+//! A replay records its progress in a journal topic on the active cluster, which is lost if that
+//! cluster is rebuilt. The receipt, in the standby's journal, lasts as long as the rescue topic: it
+//! says that a replay has begun, and later that both clusters have its records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +43,8 @@ impl<'r> Receipt<'r> {
         Ok(Self(session))
     }
 
-    /// Waits for the copy first. Without it, the loss of the active cluster would leave a rescue
-    /// topic that counts as replayed and has the only instance of its records.
+    /// First waits until the replayed records are mirrored. Otherwise, losing the active cluster
+    /// would leave a rescue topic that counts as replayed but has the only copy of its records.
     pub(super) async fn complete(&mut self, step: Step) -> Result<(), ReplayError> {
         let route = self.0.route;
         match timeout(COPY_TIMEOUT, until_copied(route)).await {

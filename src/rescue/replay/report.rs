@@ -1,4 +1,5 @@
-//! The progress and the result of the replay of one rescue topic. Must not print them.
+//! The progress counters and the result of a *replay*, which sends the records saved in one rescue
+//! topic to the active cluster. The command prints them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -22,7 +23,7 @@ pub struct ReplaySummary {
     pub first_superseded: Vec<RescuePosition>,
     /// The number of their keys.
     pub kept_keys: usize,
-    /// The records to send whose old offsets lie in front of the active log.
+    /// The records to send whose original offsets are before the active log's start offset.
     pub not_compared: u64,
     pub raced_keys: Vec<RacedKey>,
     /// The risks of a compacted topic that the operator has accepted.
@@ -68,7 +69,7 @@ pub struct RescuePosition {
     pub offset: i64,
 }
 
-/// A key whose newer record has a replayed record behind it.
+/// A key for which a replayed record landed after a newer record that a client wrote concurrently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RacedKey {
     pub key: String,
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_wire_format_of_a_registry_suggests_schema_ids() {
+    fn only_the_schema_registry_wire_format_is_reported_as_having_schema_ids() {
         let mut outcome = ReplaySummary::default();
         for payload in [None, Some(&b"{\"id\": 7}"[..]), Some(&[0, 0, 0, 7])] {
             outcome.note_payload(payload);

@@ -1,5 +1,6 @@
-//! Reads small parts of the active topic, to tell whether a replay would surprise its consumers. Must
-//! not decide which records are sent.
+//! Samples the active topic to warn before a replay of rescued records surprises its consumers: the
+//! replay's transactions may add the topic's first transaction markers, or an application may have
+//! produced the same records again since the failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +64,8 @@ pub async fn are_computed_again(
     partitions.retain(|(_, bounds)| bounds.start < bounds.end);
     partitions.truncate(SAMPLED_PARTITIONS);
 
-    // Equal records count once, so a topic of heartbeats does not look computed again.
+    // Equal records count once, so a topic of identical heartbeats is not mistaken for repeated
+    // output.
     let mut contents = BTreeSet::new();
     let mut sampled = 0_usize;
     let mut old_offsets = BTreeMap::new();

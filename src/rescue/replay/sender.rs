@@ -1,5 +1,6 @@
-//! Sends the records of one partition in transactions, each with its entry in the journal. Must not
-//! choose the records.
+//! The transactional producer of a replay: sends the rescued records of one partition to the active
+//! cluster. Each transaction also writes its progress to the journal topic, so that an interrupted
+//! replay resumes without duplicates.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -123,8 +124,8 @@ impl<'s, 'r> Sender<'s, 'r> {
         self.commit(position).await
     }
 
-    /// Lets read_committed consumers go on after an error. If this fails too, the coordinator
-    /// aborts the transaction at its time limit.
+    /// Unblocks read_committed consumers after an error. If this fails too, the coordinator aborts
+    /// the transaction when it times out.
     pub(super) async fn abort(&mut self) {
         self.session.producer.abort().await.ok();
     }
@@ -154,8 +155,8 @@ impl<'s, 'r> Sender<'s, 'r> {
         Ok(())
     }
 
-    /// The broker refuses a batch as a whole. So each refusal halves the batch, until it fits or is
-    /// a single record.
+    /// The broker rejects a batch as a whole. So each rejection halves the batch, until it is
+    /// accepted or is a single record.
     async fn send(&mut self, mut unsent: &[Record]) -> Result<(), ReplayError> {
         let mut most_records = unsent.len();
         let mut codec = Codec::None;
@@ -175,7 +176,7 @@ impl<'s, 'r> Sender<'s, 'r> {
                 Err(error) if is_too_large(&error) && codec == Codec::None => codec = Codec::Gzip,
                 Err(error) if is_too_large(&error) && codec == Codec::Gzip => codec = Codec::Zstd,
                 Err(refusal @ ProducerError::BatchRefused { code, .. }) => {
-                    // The records in front of this one stay, and the next call begins with it.
+                    // The records before this one are committed, and the next run begins with it.
                     self.commit(first.offset).await?;
                     return Err(ReplayError::RecordRefused {
                         target: self.session.route.target.partition(self.index),

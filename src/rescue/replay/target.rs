@@ -1,4 +1,5 @@
-//! Reads the configs and rights of the topic that gets rescued records. Must not read records.
+//! Checks the active topic before rescued records are replayed to it: truemirror must have the
+//! required permissions, and the topic's retention must not delete the old records right away.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use truemirror_kafka::cluster::Lane;
 use super::error::ReplayError;
 use super::place::Place;
 
-/// The configs that change a replay.
+/// The topic configs that affect a replay.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetConfigs {
     /// `None` unless the topic is compacted.
@@ -23,7 +24,7 @@ pub(super) struct TargetConfigs {
     pub(super) retention: Option<Retention>,
 }
 
-/// Fails if truemirror lacks a right on the topic.
+/// Reads the topic's configs. Fails if truemirror lacks a permission on the topic.
 pub(super) async fn inspect(target: &Place) -> Result<TargetConfigs, ReplayError> {
     let cluster = &target.site.cluster;
     let connection = cluster.any(Lane::Control).await.map_err(undescribed)?;
