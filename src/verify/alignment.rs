@@ -1,5 +1,9 @@
-//! Compares both logs below the destination's end, before anything is appended there. Must not
-//! append, and must not decide anything that both logs do not show.
+//! The *alignment* check that runs before a mirror appends to a partition: the destination's log
+//! must be a prefix of the source's, or mirroring would continue a diverged log. Usually only the
+//! last records need to be compared. It only reads, and relies on what the logs show.
+//!
+//! A *turn* is a period of mirroring in one direction, and a *stop* ends it, possibly with a
+//! control record. Batches of other producers are *adopted* if they contain the source's records.
 
 use std::ops::Range;
 
@@ -30,7 +34,7 @@ use super::zip::{DESTINATION, ZipEvent, ZipReader};
 use crate::comparer::Comparer;
 use crate::misplaced::is_misplaced;
 
-/// Equal records of this size at the end of both logs are enough.
+/// This many bytes of equal records at the end of both logs are sufficient proof.
 const PROOF_BYTES: usize = 64 << 10;
 
 /// The partition to compare, and what is known of it.
@@ -186,8 +190,7 @@ impl Request {
             }));
         }
 
-        // Consumers see nothing of the stop's control records, so the comparison ends in front of
-        // them.
+        // Consumers do not see the stop's control records, so the comparison ends before them.
         let shorter = Self {
             destination_log_end_offset: source_end,
             ..self.clone()
@@ -210,7 +213,8 @@ impl Request {
         })
     }
 
-    /// True if the destination has nothing but control records of a stop behind the source's end.
+    /// True if the destination has nothing but the control records of a stop after the source's
+    /// end.
     async fn is_ahead_by_stop(&self, ends: &BothLogEnds) -> Result<bool, AlignError> {
         let source_end = ends.source_log_end_offset;
         let end = ends.destination_log_end_offset;
@@ -233,9 +237,9 @@ impl Request {
         Ok(true)
     }
 
-    /// True if the mirror goes on until the source gets a record at the offset of the stop's
-    /// control record. It does not if clients have written to another partition since the stop: the
-    /// topic is theirs, and must keep its configs.
+    /// True if the mirror may continue until the source receives a record at the offset of the
+    /// stop's control record. It may not if clients have written to another partition since the
+    /// stop: the topic is theirs, and must keep its configs.
     async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
         if self.stopped_ends.is_none() {
             return Ok(false);
@@ -244,8 +248,8 @@ impl Request {
         Ok(written.is_none())
     }
 
-    /// Refuses a partition that ends as it was stopped, if clients have written records to another
-    /// partition that the source lacks. The topic is theirs, and must keep its configs.
+    /// Rejects a partition that is unchanged since its stop, if clients have written records to
+    /// another partition that the source lacks. The topic is theirs, and must keep its configs.
     async fn ensure_topic_is_unused(&self) -> Result<(), AlignError> {
         let offset = self.destination_log_end_offset;
         if self.is_stopping || self.common.stopped_end() != Some(offset) {
@@ -368,8 +372,8 @@ impl Request {
             let compared = compared?;
             let outcome = compared.outcome();
 
-            // Behind the last batch, the epoch of removed records is unknown. The epoch of the
-            // leader that was read is right, because the removed records are part of its log.
+            // After the last batch, the epoch of removed records is unknown. The epoch of the
+            // leader that was read is correct, because the removed records are part of its log.
             equal_logs.source_epoch = match outcome.last_source_batch {
                 Some(last) if last.end_offset >= end => last.leader_epoch,
                 _ => leader_epoch,
@@ -401,9 +405,9 @@ impl Request {
         self.compare_from(from, compacted_below).await
     }
 
-    /// The transactions that the source has not aborted. A stop reads uncommitted records, so it
-    /// also takes an aborted transaction for left out if the marker lies behind the destination's
-    /// end. The history would then end in front of records that were copied.
+    /// Drops the transactions that the source has aborted. A stop reads uncommitted records, so it
+    /// mistakes an aborted transaction for a skipped one if the marker lies after the destination's
+    /// end. The history would then end before records that were copied.
     async fn without_aborted(&self, left_out: Vec<Hidden>) -> Result<Vec<Hidden>, AlignError> {
         let mut kept = Vec::new();
         if left_out.is_empty() {
@@ -646,8 +650,8 @@ impl Request {
 
     fn zip(&self, from: i64, source_bytes: usize) -> ZipReader {
         let range = from..self.destination_log_end_offset;
-        // A committed read does not return the records that a stop copies behind the last stable
-        // offset.
+        // A read_committed fetch does not return the records that a stop copies from beyond the
+        // last stable offset.
         let isolation = if self.is_stopping {
             ReadUncommitted
         } else {
@@ -721,7 +725,7 @@ impl Request {
         }))
     }
 
-    /// Reads the source behind the destination's end, until later records of the same keys explain
+    /// Reads the source after the destination's end, until later records with the same keys explain
     /// the records that `side` lacks.
     async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
         let end = self.source_last_stable_offset().await?;
@@ -732,8 +736,8 @@ impl Request {
 }
 
 /// True if the source ends within the `written` offsets of the destination, or has another record
-/// at the first offset. A way back may have copied the records without a history that this mirror
-/// can read.
+/// at the first offset. A reverse mirror may have copied the records without leaving a history that
+/// this mirror can read.
 async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignError> {
     let ends = sides.ends(Side::Source).await?;
     if ends.high_watermark < written.end {

@@ -1,5 +1,5 @@
-//! Reads the starts and ends with which an alignment begins. The partitions of a leader share their
-//! requests. Must not retry, nor compare.
+//! Reads the start and end offsets of both logs for the comparison that precedes mirroring (the
+//! *alignment*). Partitions with the same leader share their requests. Errors are not retried.
 
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ impl Bounds {
     }
 }
 
-/// Reads both logs of all `partitions`, with two requests to each leader. Returns the look-up of a
-/// partition.
+/// Reads the offsets of all `partitions` on both clusters, with two requests to each leader.
+/// Returns a function that looks up the result for a partition.
 pub async fn read_bounds(
     source: &Cluster,
     destination: &Cluster,

@@ -1,9 +1,9 @@
-//! Finds out whether the beginning of a compacted log is a copy of the source without its end. Must
-//! not change the log.
+//! Checks whether a diverged, compacted log would be a correct copy of the source once its diverged
+//! tail is truncated.
 //!
-//! A record in the end lets the cleaner remove the older records of its key. Without the end, the
-//! key would have no value. Each broker cleans its replica at its own times, so all replicas are
-//! compared.
+//! A record in the tail lets the cleaner remove the older records of its key. After the truncation,
+//! that key would have no value. Each broker cleans its replica on its own schedule, so all
+//! replicas are compared.
 
 use std::ops::Range;
 
@@ -30,8 +30,8 @@ pub(super) struct Beginning<'a> {
 }
 
 impl Beginning<'_> {
-    /// `None` if the range can stay. Otherwise the offset from which the destination can have
-    /// records that the source lacks for good.
+    /// `None` if the range can stay. Otherwise the offset from which the destination may have
+    /// records that the source lacks permanently.
     pub(super) async fn first_damaged_offset(&self) -> Result<Option<i64>, Unread> {
         let sides = self.sides;
         let range = &self.range;
@@ -64,7 +64,8 @@ impl Beginning<'_> {
         }
 
         for (log, comparer) in &replicas {
-            // Too many keys to check: in doubt all of the range counts as the destination's own.
+            // There are too many keys to check, so to be safe the whole range counts as existing
+            // only on the destination.
             if comparer.overflowed() {
                 return Ok(Some(range.start));
             }

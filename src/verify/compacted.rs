@@ -1,7 +1,6 @@
-//! Decides which records the cleaner of a compacted topic may have removed. A record may be missing
-//! on one side if that side has a later record with the same key. A tombstone may be missing too,
-//! and with it the older records of its key. Must not read logs, nor remember more keys than its
-//! limit.
+//! Tracks whether compaction explains the records that only one of two logs has. A record may be
+//! missing on one side if that side has a later record with the same key. A tombstone may be
+//! missing too, and with it the older records of its key. The number of tracked keys is limited.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_wire::records::Record;
 
-/// The most keys that are remembered for both sides together: about 50 MB.
+/// The maximum number of keys that are remembered for both sides together: about 50 MB.
 const KEYS: usize = 1_000_000;
 
 /// Records that one side lacks and that no later record explains yet. Callers must report records
@@ -121,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_record_of_the_key_on_the_same_side_excuses_a_missing_one() {
+    fn a_missing_record_is_explained_by_a_later_record_with_its_key_in_the_same_log() {
         let mut missing = Missing::default();
         missing.lacks(Side::Destination, &record(1, Some("a"), Some("1")));
         missing.lacks(Side::Source, &record(2, Some("b"), Some("1")));
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn records_behind_an_expired_tombstone_are_not_missed() {
+    fn an_expired_tombstone_explains_the_missing_older_records_of_its_key() {
         let mut missing = Missing::default();
         for side in [Side::Source, Side::Destination] {
             missing.lacks(side, &record(5, Some("a"), Some("1")));
@@ -161,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_keys_are_reported_and_not_remembered() {
+    fn exceeding_the_key_limit_is_reported_as_an_overflow() {
         let mut missing = Missing::with_limit(2);
         for (offset, key) in [(1, "a"), (2, "a"), (3, "b")] {
             missing.lacks(Side::Destination, &record(offset, Some(key), Some("1")));

@@ -1,5 +1,6 @@
-//! Compares the records of a partition's two logs. Must not choose the offsets to read, nor act on
-//! a difference.
+//! Compares the source's and the destination's records of a partition, one offset at a time. In a
+//! compacted topic, a record that only one log has is tolerated if the other log has a later record
+//! with the same key.
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_domain::side::Side;
@@ -72,8 +73,8 @@ impl Comparer {
         None
     }
 
-    /// Follows [`Self::compare`] for a record that `side` lacks, if it cannot have expired there as
-    /// a tombstone.
+    /// Call this after [`Self::compare`] for a record that `side` lacks, if it cannot be a
+    /// tombstone that has expired there.
     pub(crate) fn demand(&mut self, side: Side, record: &Record) {
         if let Some(missing) = &mut self.missing {
             missing.lacks_unexpired(side, record);

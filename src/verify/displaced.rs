@@ -1,8 +1,8 @@
-//! Finds the record of another producer that has moved the last batches of the mirror to wrong
-//! offsets. Must not compare records.
+//! Finds the root cause when a mirror's last batches are at the wrong offsets: a record that
+//! another producer wrote to the destination just before them.
 //!
-//! Batches in flight land behind this record. If their responses are lost, a comparison finds the
-//! difference only in these batches.
+//! Batches that were in flight land after that record. If their responses are lost, a comparison
+//! sees a difference only in those batches, and would blame the mirror.
 
 use truemirror_domain::append::MAX_IN_FLIGHT;
 use truemirror_domain::records::align::AlignFailure;

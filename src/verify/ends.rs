@@ -1,4 +1,5 @@
-//! Where the logs of many partitions start and end, each read at its leader. Must not compare them.
+//! Reads the log start offset, high watermark and last stable offset of many partitions from their
+//! leaders, with retries.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ pub struct Ends {
     pub last_stable: i64,
 }
 
-/// The ends of every partition, or why they are unknown. Retries retriable errors, for as long as
-/// the patience of `options`.
+/// The offsets of every partition, or why they are unknown. Retries retriable errors until the
+/// retry timeout in `options` expires.
 #[truemirror_host::boxed]
 pub async fn read_ends(
     cluster: &Cluster,

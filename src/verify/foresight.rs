@@ -1,5 +1,5 @@
-//! Makes the comparison with which a mirror begins, for commands that say what `run` will do. Must
-//! not decide in another way than the mirror.
+//! Runs the log comparison that a mirror performs before its first append, for commands that
+//! preview what `run` will do. It must reach the same result as the mirror itself.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! The records that the cleaner of a compacted topic cannot have removed yet. Must not read logs.
+//! Tells which records the log cleaner cannot have removed yet from a compacted topic, given
+//! `min.compaction.lag.ms` and `delete.retention.ms`. If such a record is missing, compaction is no
+//! excuse.
 
 use truemirror_domain::topics::cleaning::compaction_lag_ms;
 use truemirror_domain::topics::desired::{Values, tombstones_kept};
@@ -8,7 +10,7 @@ use truemirror_wire::records::Record;
 /// The clock of a broker may be this far ahead.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
-/// The default guarantees nothing.
+/// A topic's compaction configs. The default guarantees nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Guarantees {
     compaction_lag_ms: i64,
@@ -45,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_young_versions_and_tombstones_are_guaranteed() {
+    fn records_are_safe_from_compaction_only_within_their_lag_or_delete_retention() {
         let configs = [
             ("cleanup.policy", "compact"),
             ("min.compaction.lag.ms", "3600000"),

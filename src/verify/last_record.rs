@@ -1,5 +1,5 @@
-//! Finds out whether an original still has the last record of a copy. Must not read more than the
-//! end of the copy, nor act on the result.
+//! A cheap divergence check: does the original log still have the last record of its mirrored copy?
+//! It reads only the end of the copy.
 
 use std::ops::Range;
 

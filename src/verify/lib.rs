@@ -1,8 +1,9 @@
-//! Compares two clusters record by record, as their consumers see them. Must not change anything on
-//! either.
+//! Compares two clusters record by record, as their consumers see them. This implements
+//! `truemirror verify`, the check before mirroring starts (`alignment`), and the search for the
+//! offset at which two logs diverge (`surplus`). It changes nothing on either cluster.
 //!
-//! Reads the ends of the destination before those of the source: a mirror at work then never seems
-//! to be ahead.
+//! The destination's end offsets are read before the source's, so that a running mirror never
+//! appears to be ahead.
 
 pub mod alignment;
 pub mod bounds;
@@ -138,7 +139,7 @@ impl Progress {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifyError {
-    /// A cluster does not say which topics it has.
+    /// A cluster did not list its topics.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// A part of the comparison panicked.
@@ -163,8 +164,8 @@ pub type HistoryOf<'a> =
 /// Compares every topic for which `is_selected` is true, up to the ends that both sides have at the
 /// start. Internal topics are left out.
 ///
-/// By the `history`, aborted transactions and retention of a time when the destination was an
-/// ordinary topic are no difference, nor are the holes of an earlier compaction.
+/// The `history` keeps some things from counting as differences: aborted transactions and retention
+/// from a time when the destination was an ordinary topic, and the holes of an earlier compaction.
 ///
 /// # Errors
 /// If a cluster does not list its topics. Errors of one partition are in its report.
@@ -347,8 +348,8 @@ fn both_ends(
     }
 }
 
-/// Topics that at least one cluster compacts, with the guarantees of the copy. A note names each
-/// cluster that does not say.
+/// The topics that at least one cluster compacts, with the compaction guarantees of the copy. Also
+/// returns a note for each cluster that does not return its configs.
 async fn compacted_topics(
     source: &Cluster,
     destination: &Cluster,

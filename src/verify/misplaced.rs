@@ -1,8 +1,9 @@
-//! Reads whether a copy ends with an overlapped request that landed at wrong offsets. Must not act
-//! on the result.
+//! Checks whether a destination log ends with a *misplaced* append. Some appends are sent without
+//! waiting for earlier ones to replicate (an *overlap*). If leader elections lose an earlier one,
+//! such an append can land at too low an offset.
 //!
-//! The usual comparison can miss such a request: it reads only a few offsets of large records, and
-//! excuses a missing record in a compacted topic.
+//! The usual comparison can miss this: it reads only a few offsets of large records, and excuses a
+//! missing record in a compacted topic.
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::append::unconfirmed::{
@@ -57,8 +58,8 @@ pub async fn read_unconfirmed(
     }
 }
 
-/// True if the copy has control records in place of a record of the source, or a batch in front of
-/// its true offset. The usual comparison judges all other differences.
+/// True if the copy has control records in place of a source record, or a batch before its true
+/// offset. The usual comparison judges all other differences.
 #[truemirror_host::boxed]
 pub async fn is_misplaced(
     source: &Log,

@@ -1,5 +1,6 @@
-//! Compares one partition of two clusters, record by record. Must hold no more than one response
-//! and one batch of each side in memory.
+//! Compares one partition of two clusters record by record, and reports the first difference. It
+//! chooses the offset range from the ends of both logs, and restarts if retention deletes records
+//! meanwhile. At most one response and one batch per cluster are held in memory.
 
 use std::sync::Arc;
 
@@ -320,7 +321,8 @@ impl PartitionCheck {
             None => Outcome::Equal,
         };
 
-        // A difference in a sample makes its partition FAILED, and a look-up is no cause for that.
+        // A difference in a sample makes its partition FAILED, and a timestamp lookup does not
+        // justify that.
         if report.outcome == Outcome::Equal && self.sample.is_none() {
             pass.probes.compare(sides, report).await;
         }
@@ -346,9 +348,9 @@ impl PartitionCheck {
         Ok(false)
     }
 
-    /// Finds the first record that a side of a compacted topic lacks for good: behind the range it
-    /// has no later record of the key. Reads the record again on the other side to show its
-    /// content.
+    /// Finds the first record that one side of a compacted topic lacks permanently, because it has
+    /// no later record with that key after the range either. Reads the record again on the other
+    /// side to show its content.
     async fn first_lacking_record(
         &self,
         comparer: &mut Comparer,
@@ -402,8 +404,8 @@ impl PartitionCheck {
         }))
     }
 
-    /// Finds out whether consumers get any record behind the source's end. Control batches there
-    /// are no difference: the fence of a stopped mirror is one.
+    /// Checks whether consumers see any record beyond the source's end. Control batches there are
+    /// not a difference: a stopped mirror may have written one as a fence.
     async fn describe_ahead(
         &self,
         ahead: LogRange,
@@ -460,7 +462,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ends_limit_the_compared_range() {
+    fn the_compared_range_is_limited_to_the_offsets_that_both_logs_have() {
         let range = |start, end| LogRange { start, end };
         // Source, destination, last; range, lag, late start, ahead.
         for (source, destination, last, wanted) in [
@@ -495,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_only_about_its_own_offsets() {
+    fn a_sampled_comparison_ignores_offsets_outside_the_sample() {
         let range = |start, end| LogRange { start, end };
         // Source, destination, sample; range, late start.
         for (source, destination, sample, compared, late_start) in [

@@ -1,5 +1,6 @@
-//! Compares a range of both logs in one pass, record by record, up to the first difference. Must
-//! not interpret the ends of the logs.
+//! Reads an offset range of the source and destination logs side by side, and compares the records
+//! up to the first difference. It also updates the progress counters. `partition` chooses the
+//! range.
 
 use truemirror_domain::side::Side;
 use truemirror_kafka::record_format::describe;
@@ -20,7 +21,7 @@ const CLEANED_EARLY: &str = "the destination lacks a record that min.compaction.
                              guarantees; wait with a failover until this time has passed, or \
                              mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again";
 
-/// The progress of one attempt. A drop without `keep` takes it back.
+/// The progress of one attempt. Dropping it without `keep` undoes that progress.
 pub(super) struct Counted<'a> {
     progress: &'a Progress,
     offsets: u64,
@@ -96,7 +97,8 @@ impl<'s> Pass<'s> {
         }
     }
 
-    /// Compares up to the first difference. Demands each version that the copy `guarantees`.
+    /// Compares up to the first difference. A missing record counts as one if `guarantees` says
+    /// that compaction cannot have removed it yet.
     pub(super) async fn run(
         &mut self,
         comparer: &mut Comparer,

@@ -1,4 +1,4 @@
-//! The results of a comparison, as values. Must not know how it is shown.
+//! The results of comparing two clusters record by record, for each partition and overall.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Compares some offsets of one partition, for a mirror that checks its copies while it works.
+//! Compares a small offset range of one partition on both clusters. A running mirror uses this to
+//! verify its copies in the background.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Both logs of one partition: their readers, ends and compaction. Must not compare them.
+//! `Sides` gives access to one partition on both the source and the destination: readers for the
+//! two logs, their offsets, and whether they are compacted. All comparisons are built on it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -82,8 +83,8 @@ impl BothTopics<'_> {
         }
     }
 
-    /// An alignment that waits for a slow broker ends soon, so that others can run. It is repeated
-    /// later.
+    /// Both logs with short timeouts, for the comparison before mirroring. One that waits for a
+    /// slow broker ends soon, so that others can run, and is repeated later.
     pub fn to_align(self, partition: &TopicPartition, timeout: Duration) -> Sides {
         let options = VerifyOptions {
             request_timeout: timeout.min(TIMEOUT),

@@ -1,6 +1,6 @@
-//! Finds the end of a destination log that the source does not have: everything behind the last
-//! offset up to which both logs are equal. A truncation cuts there, and a rescue begins there. Must
-//! not change the log.
+//! Finds the *surplus* of a diverged destination log: everything after the last offset up to which
+//! it equals the source. A repair rescues these records and truncates the log there. If compaction
+//! has also changed the part before it, the whole log is surplus. This file only reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,8 +25,8 @@ use super::zip::ZipReader;
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
-    /// The offset at which a cut begins: the end of the last batch that stays, or the log start. It
-    /// lies below the log start if the copy must begin lower.
+    /// The offset to truncate to: the end of the last batch that stays, or the log start offset. It
+    /// lies below the log start offset if the copy must begin lower.
     pub from: i64,
     /// The next offset of the destination's log.
     pub end: i64,
@@ -127,8 +127,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let overlap_end = source.last_stable.min(destination.last_stable);
     let cleaning = read_cleaning(logs).await?;
 
-    // In a compacted log a side can have lost its tail and got other records, and no difference
-    // shows it. So only the leader epochs tell how far the earlier copy still holds.
+    // In a compacted log, a side can have lost its tail and received other records without any
+    // visible difference. So only the leader epochs tell how far the earlier copy is still valid.
     let common_end = if overlap_start < cleaning.compacted_below {
         logs.copied_end().await?
     } else {
@@ -152,8 +152,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let compared = compare_overlap(sides, overlap_start..overlap_end, isolation, rules).await?;
     let outcome = compared.outcome();
 
-    // The records that stay must keep the markers of their transactions, or these would stay open
-    // for ever.
+    // The records that stay must keep their transaction markers, or those transactions would stay
+    // open forever.
     let mut from = outcome
         .cut
         .unwrap_or(overlap_end)
@@ -216,8 +216,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         }
     }
 
-    // An alignment refuses a log that keeps the control record of a stop in place of a record,
-    // although later records are equal and explain what one side lacks.
+    // The check before mirroring rejects a log that keeps the control record of a stop in place of
+    // a record, even if later records are equal and explain what one side lacks.
     if let Some(offset) = outcome.at_stop
         && offset < surplus.from
     {
@@ -235,8 +235,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     Ok(surplus)
 }
 
-/// Compares the offsets that both logs have. Reads only the last of the records that an earlier
-/// copy has left at both sides, unless these put that copy in doubt.
+/// Compares the offsets that both logs have. Of the records that earlier mirroring has left on both
+/// sides, it reads only the last ones, unless those suggest a difference.
 async fn compare_overlap(
     sides: &Sides,
     overlap: Range<i64>,
@@ -275,9 +275,9 @@ async fn compare_overlap(
     compare(sides, overlap, isolation, rules).await
 }
 
-/// For a log that ends with a hole, the whole log is the surplus, because no reader gets to its
-/// end. Such a hole appears if the cleaner removes the last batch that was to stay, in the moment
-/// before a cut.
+/// If a log ends with a hole, the whole log is the surplus, because no reader can reach its end.
+/// Such a hole appears if the cleaner removes the last batch that was to stay, just before a
+/// truncation.
 async fn whole_log_with_hole(
     mut logs: Uncompared<'_>,
     mut error: NoSurplus,
@@ -388,9 +388,9 @@ async fn read_replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     replicas.ok_or_else(|| NoSurplus::new(format!("the destination does not list {partition}")))
 }
 
-/// The highest offset up to `from` at which a cut of the destination's `log` leaves no transaction
-/// without its end. Looks back [`COMPARED_OFFSETS`]; the comparison after the cut finds a longer
-/// transaction.
+/// The highest offset up to `from` at which the destination's `log` can be truncated without
+/// leaving a transaction open. Looks back [`COMPARED_OFFSETS`]; the comparison after the truncation
+/// finds a longer transaction.
 async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> Result<i64, Unread> {
     if from >= log.end {
         return Ok(from);
@@ -415,7 +415,8 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
         }
     }
 
-    // A lower cut can remove the marker of an earlier transaction, so the last one comes first.
+    // Truncating lower can remove the marker of an earlier transaction, so the last one is handled
+    // first.
     for transaction in ended_transactions.into_iter().rev() {
         if transaction.end >= from {
             from = from.min(transaction.start);
@@ -426,7 +427,7 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
 }
 
 /// The end of the destination's last batch below `from`, else `log_start`; never more than `from`.
-/// A cut needs the leader epoch of the batch in front of it, and the cleaner may have left a hole
+/// A truncation needs the leader epoch of the preceding batch, and the cleaner may have left a hole
 /// there.
 async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64, Unread> {
     let mut end = from;

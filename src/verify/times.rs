@@ -1,4 +1,6 @@
-//! Looks up the times of some compared records at both clusters. Must not compare records.
+//! Checks that offset lookups by timestamp give the same result on both clusters, for a few of the
+//! compared records. Even with equal records, the placeholders that keep offsets identical can
+//! change the result, which affects consumer groups that are reset by time.
 
 use truemirror_kafka::offsets::times::{Timed, look_up};
 use truemirror_wire::records::Record;
@@ -9,7 +11,7 @@ use super::sides::Sides;
 /// The number of records of a partition whose times are looked up.
 const PROBES: i64 = 4;
 
-/// The last record with a time in each of some equal parts of a range.
+/// Splits a range into equal parts, and keeps the last record with a timestamp in each.
 #[derive(Debug)]
 pub(super) struct Probes {
     part_offsets: i64,
@@ -26,7 +28,7 @@ impl Probes {
         }
     }
 
-    /// Takes the next record that both logs have.
+    /// Adds the next record that both logs have.
     pub(super) fn add(&mut self, record: &Record) {
         let Record {
             offset, timestamp, ..

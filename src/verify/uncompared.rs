@@ -1,9 +1,10 @@
-//! Judges the records of a destination that cannot be compared, because the source has removed
-//! their offsets. Must not change a log.
+//! Decides whether the destination's oldest records came from the source, when they cannot be
+//! compared because the source has already deleted those offsets. Records that did not must be
+//! rescued before they are removed.
 //!
-//! The history says up to which offset they were copied. The log that was read then may have lost
-//! its tail since, and may have other records at the same offsets now. Those records have a later
-//! leader epoch.
+//! The recorded history of the last *turn* (a period of mirroring in one direction) says up to
+//! which offset they were copied. But the log that was read then may since have lost its tail, and
+//! have other records at the same offsets. Those have a later leader epoch.
 
 use std::ops::Range;
 
@@ -17,8 +18,8 @@ use truemirror_wire::empties::is_empty;
 use super::ends::Ends;
 use super::sides::{SideError, Sides, Unread};
 
-/// True if the source has got other records at these offsets since a stopped turn copied them. The
-/// destination has `removed` the offsets.
+/// True if the source has received other records at these offsets since a stopped turn copied them.
+/// The destination has `removed` the offsets.
 pub(super) async fn is_replaced(
     sides: &Sides,
     common: CommonRecords,
@@ -102,7 +103,7 @@ impl<'a> Uncompared<'a> {
         }
 
         let copied_end = self.copied_end().await?;
-        // The mirror has copied on since its turn was last recorded.
+        // The mirror has copied more since its turn was last recorded.
         let running = self.common.running();
         let running = running.filter(|turn| copied_end >= turn.copied_end);
         let copies_from = running.map_or(i64::MAX, |turn| turn.written_from);

@@ -1,5 +1,5 @@
-//! Puts the log of a source and its copies side by side, offset by offset. Every comparison reads
-//! its logs in this way. Must not judge a difference.
+//! Walks a source log and one or more copies in lockstep, and yields what each has at every offset
+//! with a record. All comparisons read their logs this way.
 
 use std::collections::VecDeque;
 
@@ -47,7 +47,7 @@ impl<'z> RecordsAtOffset<'z> {
     }
 
     /// The offset, if a batch of truemirror begins here in one log, and the other log has no record
-    /// here. Such a batch may have landed in front of its true offset.
+    /// here. Such a batch may have landed before its true offset.
     pub fn early_copy(self) -> Option<i64> {
         let batch = match self.records() {
             (Some(_), None) => self.source.batch?,
@@ -58,7 +58,7 @@ impl<'z> RecordsAtOffset<'z> {
             .then_some(self.offset)
     }
 
-    /// The record that a cut would remove for good.
+    /// The record that a truncation would remove permanently.
     pub fn to_rescue(self) -> Option<&'z Record> {
         if self.is_equal() {
             return None;
@@ -159,7 +159,7 @@ impl Zip {
         ZipEvent::Records
     }
 
-    /// The batch that a log has reached. It can begin behind the offset.
+    /// The batch that a log has reached. It can begin after the current offset.
     pub(crate) fn batch(&self, log: usize) -> Option<&VisibleBatch> {
         self.logs.get(log)?.batch.as_ref()
     }

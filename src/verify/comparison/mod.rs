@@ -1,5 +1,10 @@
-//! The rules by which two logs are equal or not. One pass gives the verdict of an alignment, the
-//! cut of a truncation and the start of a rescue, so they cannot disagree. Must not read.
+//! The rules that decide whether two logs have diverged, and where. They do no I/O. One pass yields
+//! the verdict before mirroring, the offset at which a repair truncates, and the offset from which
+//! records are rescued, so these cannot disagree.
+//!
+//! The difficulty is compaction, which can legitimately remove a record from either log. A *filler*
+//! is a control record that truemirror wrote for an offset without a source record. A *turn* is a
+//! period of mirroring in one direction, and a *stop* ends it.
 
 mod tests;
 
@@ -141,14 +146,14 @@ impl Mismatch {
 /// What the comparison has found so far.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The first offset at which the logs are not known to have one origin. A truncation cuts here,
-    /// and a rescue begins here.
+    /// The first offset at which the logs are not known to have the same origin. A repair truncates
+    /// here, and a rescue begins here.
     pub(super) cut: Option<i64>,
     /// The first control record of a stop in place of a record. Later records can be equal again,
-    /// so it can lie below the cut.
+    /// so it can lie below the truncation offset.
     pub(super) at_stop: Option<i64>,
-    /// The first record behind the last equal record that the way back cannot have copied: the
-    /// source has a control record there.
+    /// The first record after the last equal one that the reverse mirror cannot have copied,
+    /// because the source has a control record there.
     pub(super) uncopied: Option<i64>,
     /// Both logs have an equal record, so they have a common beginning.
     pub(super) is_proved: bool,
@@ -168,16 +173,16 @@ pub(super) struct BatchEnd {
 /// The state of one pass over both logs.
 #[derive(Debug)]
 pub(super) struct Comparison {
-    /// An equal record raises their `common_end`.
+    /// Each equal record advances their `common_end`.
     rules: Rules,
     /// The first difference that no later record can explain.
     difference: Option<Mismatch>,
-    /// The first doubt behind the last equal record.
+    /// The first suspected difference after the last equal record.
     doubt: Option<Mismatch>,
-    /// Later offsets change neither the verdict nor the cut.
+    /// Later offsets change neither the verdict nor the truncation offset.
     is_over: bool,
     outcome: Outcome,
-    /// The keys that a log lacks. Records behind the compared range can still explain them.
+    /// The keys that a log lacks. Records after the compared range can still explain them.
     pub(super) keys: Comparer,
 }
 
@@ -206,7 +211,7 @@ impl Comparison {
         &self.outcome
     }
 
-    /// Takes the next event of both logs.
+    /// Processes the next event of both logs.
     pub(super) fn take(&mut self, zip: &Zip, event: ZipEvent) {
         match (event, zip.batch(SOURCE)) {
             (ZipEvent::Batch(SOURCE), Some(batch)) => {
@@ -279,7 +284,7 @@ impl Comparison {
             self.keys.demand(Side::Destination, record);
         }
 
-        // A later record of the same key explains a doubt that is about a key.
+        // A later record with the same key resolves a suspicion that concerns that key.
         self.doubt.take_if(|doubt| {
             let doubted_key = doubt.records.destination.as_ref().map(|record| &record.key);
             let is_same_key = doubted_key == destination_record.map(|record| &record.key);
@@ -308,7 +313,8 @@ impl Comparison {
         self.is_over = finding == Finding::Different;
     }
 
-    /// An equal record shows that the logs have one origin up to here, and so ends all doubts.
+    /// An equal record shows that the logs have the same origin up to here, which resolves all
+    /// suspicions.
     fn take_equal_pair(&mut self, pair: RecordsAtOffset<'_>) {
         // truemirror joins batches, so the rest of one side's batch can be records that the other
         // side has lost. Only the batch that ends first counts as common.

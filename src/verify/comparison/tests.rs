@@ -1,4 +1,6 @@
-//! Single cases of the comparison, and its properties over all small pairs of logs.
+//! Tests the rules that decide where two logs diverge: individual cases, and properties over all
+//! pairs of small logs. A *filler* is a control record that truemirror wrote for an offset without
+//! a source record, and a *stop* ends mirroring with such a record.
 
 #![cfg(test)]
 
@@ -94,7 +96,8 @@ fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) 
     compared
 }
 
-/// A round that copied the offsets below `copied_end`. It still runs without a `log_end`.
+/// A period of mirroring that copied the offsets below `copied_end`. Without a `log_end`, it is
+/// still running.
 fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> CommonRecords {
     let history = History {
         copied_end,
@@ -106,7 +109,7 @@ fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> CommonRecords
 }
 
 #[test]
-fn holes_are_no_difference_only_below_the_end_of_the_compaction() {
+fn missing_records_are_tolerated_only_in_the_compacted_offset_range() {
     let whole = [record(0, "a"), record(1, "a"), record(2, "a")];
     let cleaned = [record(0, "a"), record(2, "a")];
 
@@ -129,7 +132,7 @@ fn holes_are_no_difference_only_below_the_end_of_the_compaction() {
 }
 
 #[test]
-fn a_filler_of_an_earlier_turn_is_no_expired_tombstone() {
+fn a_filler_from_earlier_mirroring_is_not_mistaken_for_an_expired_tombstone() {
     let tombstone = [record(0, "a")];
     let stopped = compacted(round(Author::Itself, 1, Some(1)));
     let lacks_tombstone = |copy: &[VisibleBatch]| {
@@ -143,7 +146,7 @@ fn a_filler_of_an_earlier_turn_is_no_expired_tombstone() {
 }
 
 #[test]
-fn the_fillers_of_a_bulk_fill_are_no_records() {
+fn keyless_fillers_are_ignored_only_during_a_bulk_fill() {
     for (has_bulk_fillers, expected) in [(true, None), (false, Some(0))] {
         let mut filler = record(0, "a");
         filler.records[0].key = None;
@@ -161,7 +164,7 @@ fn the_fillers_of_a_bulk_fill_are_no_records() {
 }
 
 #[test]
-fn a_stop_takes_only_a_transaction_in_a_hole_for_left_out() {
+fn during_a_stop_only_transactional_records_may_be_missing_on_the_destination() {
     for (transactional, expected) in [(true, None), (false, Some(0))] {
         let rules = Rules {
             is_stopping: true,
@@ -210,7 +213,7 @@ fn compaction_does_not_explain_an_abort_at_the_destination() {
 }
 
 #[test]
-fn a_filler_in_place_of_the_last_record_of_a_key_is_doubtful() {
+fn a_filler_in_place_of_the_latest_record_of_a_key_is_a_suspected_difference() {
     let is_doubtful = |first, later_key| {
         let valued = |offset, key| {
             let mut batch = record(offset, key);
@@ -232,7 +235,7 @@ fn a_filler_in_place_of_the_last_record_of_a_key_is_doubtful() {
 }
 
 #[test]
-fn a_later_record_explains_a_filler() {
+fn a_filler_on_the_source_is_explained_by_a_later_equal_or_same_key_record() {
     let at = |source, key| {
         let source = [control(0, TRUEMIRROR), source];
         difference(
@@ -247,7 +250,7 @@ fn a_later_record_explains_a_filler() {
 }
 
 #[test]
-fn the_history_does_not_explain_a_filler_of_a_later_epoch() {
+fn a_source_filler_with_a_later_epoch_than_the_mirrored_records_is_a_divergence() {
     let history = History {
         copied_end: 1,
         source_epoch: LeaderEpoch(3),
@@ -293,7 +296,7 @@ fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
 }
 
 #[test]
-fn an_unproved_end_of_the_other_direction_explains_no_filler() {
+fn a_source_filler_is_a_divergence_if_the_reverse_mirror_recorded_no_epoch() {
     let history = History {
         copied_end: 1,
         log_end: Some(2),
@@ -308,7 +311,7 @@ fn an_unproved_end_of_the_other_direction_explains_no_filler() {
 }
 
 #[test]
-fn the_way_back_knows_a_stop_whose_control_record_is_cleaned() {
+fn failback_detects_divergence_at_a_stop_whose_control_record_was_compacted() {
     let history = History {
         copied_end: 1,
         log_end: Some(2),
@@ -326,12 +329,12 @@ fn the_way_back_knows_a_stop_whose_control_record_is_cleaned() {
 }
 
 #[test]
-fn a_hole_in_a_copy_that_differed_at_its_stop_explains_no_record() {
+fn compaction_does_not_explain_missing_records_after_a_recorded_divergence() {
     let differed_from_one = round(Author::Reverse, 1, Some(9));
     let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
 
     assert_eq!(difference(differed_from_one, &[], &destination), Some(1));
-    // An equal record shows that the stop has copied the offsets in front of it.
+    // An equal record shows that the stop has copied the offsets before it.
     assert_eq!(
         difference(differed_from_one, &[record(2, "c")], &destination),
         None
@@ -339,7 +342,7 @@ fn a_hole_in_a_copy_that_differed_at_its_stop_explains_no_record() {
 }
 
 #[test]
-fn an_unknown_control_record_does_not_stand_for_a_tombstone() {
+fn a_tombstone_counts_as_missing_if_the_destination_has_a_control_record_there() {
     for (at_destination, lacking) in [
         (control(7, TRUEMIRROR), Some((7, Side::Destination))),
         (emptied(7), None),
@@ -355,7 +358,7 @@ fn an_unknown_control_record_does_not_stand_for_a_tombstone() {
 }
 
 #[test]
-fn only_the_stopped_log_has_control_records_of_a_stop() {
+fn control_records_are_attributed_to_a_stop_only_in_the_log_that_was_stopped() {
     for author in [Author::Itself, Author::Reverse] {
         let is_at_stop = |stopped, other| {
             let (source, destination) = if author == Author::Reverse {
@@ -380,7 +383,7 @@ fn only_the_stopped_log_has_control_records_of_a_stop() {
 }
 
 #[test]
-fn a_control_record_is_no_copy_of_a_record() {
+fn a_record_counts_as_never_mirrored_if_the_reverse_mirror_wrote_a_filler_for_it() {
     let uncopied = |author, source| {
         compare(
             compacted(round(author, 2, Some(4))),
@@ -392,7 +395,7 @@ fn a_control_record_is_no_copy_of_a_record() {
     };
     assert_eq!(uncopied(Author::Reverse, control(1, TRUEMIRROR)), Some(1));
     assert_eq!(uncopied(Author::Reverse, emptied(1)), None);
-    // The source can have got a filler from another mirror, in place of a cleaned record.
+    // The source may have received a filler from another mirror, in place of a compacted record.
     assert_eq!(uncopied(Author::Itself, control(1, TRUEMIRROR)), None);
 }
 
@@ -467,7 +470,7 @@ fn below(log: &[VisibleBatch], end: i64) -> Vec<VisibleBatch> {
 }
 
 #[test]
-fn a_plain_log_is_cut_where_consumers_see_a_difference_and_no_record_is_lost() {
+fn uncompacted_logs_are_truncated_at_the_first_difference_and_all_records_rescued() {
     for_all_pairs(|source, destination| {
         let different: Vec<_> = (0..OFFSETS)
             .filter(|at| consumed(source, *at) != consumed(destination, *at))
@@ -494,7 +497,7 @@ fn a_plain_log_is_cut_where_consumers_see_a_difference_and_no_record_is_lost() {
 }
 
 #[test]
-fn each_refused_compacted_log_has_a_cut_after_which_the_logs_agree() {
+fn diverged_compacted_logs_always_agree_after_truncation() {
     for common in [
         CommonRecords::default(),
         round(Author::Itself, 2, None),
@@ -506,7 +509,7 @@ fn each_refused_compacted_log_has_a_cut_after_which_the_logs_agree() {
             let compared = compare(compacted(common), source, destination);
             let Outcome { cut, at_stop, .. } = *compared.outcome();
             let cut = cut.unwrap_or(OFFSETS);
-            // Then the whole log goes.
+            // In this case the whole log is removed.
             let cut = if at_stop.is_some_and(|at| at < cut) {
                 0
             } else {
