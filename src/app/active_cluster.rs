@@ -1,4 +1,6 @@
-//! Gathers the facts for `/api/v1/active`. Must not wait for the other cluster, which may be down.
+//! Serves `/api/v1/active`, which tells clients and load balancers which cluster of a pair is
+//! active. It works from this process's view of both state topics and never waits for the other
+//! cluster, which may be down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -102,8 +104,9 @@ fn switching(context: &MirrorContext) -> Topics {
         .unwrap_or_default()
 }
 
-/// The active topics that may still have the write fence of the other site's last switch. A
-/// failover removes such a fence but cannot change that site's record, so only the ACLs tell.
+/// The active topics that may still have the write fence (the ACLs that deny writes) from the other
+/// site's last switch. A failover removes the fence but cannot update that site's state topic, so
+/// the ACLs themselves have to be checked.
 async fn left_fences(context: &MirrorContext, pairing: &Pairing, plan: &Plan) -> Topics {
     let their_states = pairing.records().there;
     let mut topics = Topics::from_iter(pairing.their_fences().into_keys());

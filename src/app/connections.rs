@@ -1,5 +1,5 @@
-//! Makes the handles on clusters, and the TLS and logins of connections and ports, from the
-//! configuration. Must not connect.
+//! Builds cluster clients from the configuration, along with the TLS and authentication settings of
+//! outgoing connections and of this process's own ports. It opens no connections.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use truemirror_server::ListenerSecurity;
 
 use crate::error::AppError;
 
-/// TLS and login of connections. `whose` names them in logs and metrics.
+/// The TLS and authentication settings of outgoing connections. `whose` labels them in logs and
+/// metrics.
 pub(crate) fn secured(
     security: &Security,
     whose: &str,
@@ -33,8 +34,8 @@ fn expiry_observer(metrics: &Metrics, whose: &str) -> CertificateCallback {
     Arc::new(move |facts| gauges.with_label_values(&[&whose]).set(facts.not_after))
 }
 
-/// TLS and users of the listener. The process does not start with unreadable files, because the
-/// port would refuse or accept everybody.
+/// Loads the listener's TLS files and users. An unreadable file fails the startup, because the port
+/// would otherwise reject or accept everyone.
 pub(crate) fn listener_security(
     config: &Listener,
     metrics: &Metrics,
@@ -50,8 +51,8 @@ pub(crate) fn listener_security(
     })
 }
 
-/// TLS and token of the HTTP endpoint. As with the listener, the process does not start with
-/// unreadable files.
+/// Loads the HTTP endpoint's TLS files and token. As with the listener, an unreadable file fails
+/// the startup.
 pub(crate) fn http_access(config: &Http, metrics: &Metrics) -> Result<http::Access, AppError> {
     let tls = config
         .tls
@@ -64,7 +65,7 @@ pub(crate) fn http_access(config: &Http, metrics: &Metrics) -> Result<http::Acce
     })
 }
 
-/// A handle on a cluster, with separate connections.
+/// Creates a cluster client with its own connections.
 pub(crate) fn new_cluster(
     config: &Config,
     mirror: &str,

@@ -1,5 +1,9 @@
-//! Builds the parts of a process and starts them. Must not handle signals, read the file or serve
-//! HTTP, so that a simulation can run it.
+//! Builds and starts the components of a truemirror process: its membership in the group of
+//! processes, the coordinators of the state topic, the mirrors, the background monitors and the
+//! listener for commands.
+//!
+//! Signals, configuration reloads and HTTP are left to the caller, so that a simulation can run a
+//! `Daemon` too.
 
 use std::sync::Arc;
 
@@ -37,12 +41,12 @@ use crate::state_watch::StateWatch;
 use crate::verdict_watch::watch_verdicts;
 use crate::view::View;
 
-/// The running parts of a process, without signals, the reload of the file and the HTTP endpoint.
-/// Dropping it ends all parts at once.
+/// The running components of a process, except for signal handling, configuration reloads and the
+/// HTTP endpoint. Dropping it aborts all of them.
 pub struct Daemon {
     pub parts: JoinSet<Result<(), AppError>>,
     pub(crate) stop: CancellationToken,
-    /// Takes reloaded configurations.
+    /// Accepts reloaded configurations.
     pub configs: mpsc::Sender<Config>,
     pub(crate) view: View,
     pub(crate) status: StatusSource,
@@ -63,7 +67,8 @@ impl Daemon {
         let (wanted, work) = watch::channel(None);
         let group = startup.start_member(identity.clone(), work)?;
 
-        // The state topic is created only when each mirror knows that its clusters differ.
+        // The state topic is not created until every mirror has verified that its source and
+        // destination are different clusters.
         let mut clusters_differ = Vec::new();
         clusters_differ.resize_with(config.mirrors.len(), CancellationToken::new);
         let (states, cluster) =
@@ -124,12 +129,12 @@ impl Daemon {
     }
 }
 
-/// The parts that run so far, and what the next ones need.
+/// The components started so far, and what the remaining ones need.
 struct Startup<'a> {
     config: &'a Config,
     metrics: &'a Metrics,
-    /// TLS and login at the destination. Shared, so that all connections count failed logins
-    /// together.
+    /// TLS and authentication for the destination. Shared, so that authentication failures are
+    /// counted across all connections.
     to_destination: Secured,
     to_peers: Secured,
     stop: CancellationToken,
@@ -158,7 +163,7 @@ impl<'a> Startup<'a> {
         }
     }
 
-    /// A new handle on the destination for a part that belongs to no mirror.
+    /// A new destination client, for a component that belongs to no mirror.
     fn destination(&self) -> Result<Cluster, AppError> {
         let servers = &self.config.destination.bootstrap_servers;
         new_cluster(
@@ -234,8 +239,9 @@ impl<'a> Startup<'a> {
         Ok((handle, cluster))
     }
 
-    /// Starts the watch over the state topic, the probes, the verdicts and the role log. Returns
-    /// why the state topic takes no writes.
+    /// Starts the state topic monitor, the connectivity probes, the periodic readiness checks and
+    /// the logging of role changes. The returned channel holds the reason why the state topic is
+    /// not writable, if any.
     fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
         let destination = &self.config.destination;
         let (shown, state_error) = watch::channel(None);

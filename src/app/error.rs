@@ -1,4 +1,5 @@
-//! Why the daemon did not start or did not end in order, and the time that it has to end.
+//! The errors that keep the daemon from starting or from shutting down cleanly, and the shutdown
+//! deadline.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,10 +13,10 @@ use truemirror_security::FileError;
 use truemirror_sync::topics::TopicsError;
 
 /// Container runtimes kill a process 10 s after the stop signal. Mirrors and coordinators wait 2.5
-/// s for unanswered appends, and the HTTP endpoint, which ends last, waits 2 s.
+/// s for in-flight appends, and the HTTP endpoint, which stops last, waits 2 s.
 pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Why the daemon could not start or did not end well.
+/// Why the daemon could not start or did not shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum AppError {
     /// The port of the HTTP endpoint is not available.
@@ -23,7 +24,7 @@ pub enum AppError {
     Bind {
         /// The configured address.
         addr: SocketAddr,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The port of the listener is not available.
@@ -31,13 +32,13 @@ pub enum AppError {
     BindListener {
         /// The configured address.
         addr: SocketAddr,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Certificates, users or tokens of a port.
+    /// A certificate, users or token file of a port cannot be used.
     #[error("cannot use the TLS or credential files of a port: {0}")]
     Files(FileError),
-    /// Without signals, the process could not stop in order.
+    /// The signal handlers, which a graceful shutdown needs, cannot be installed.
     #[error("cannot handle signals")]
     Signals(#[source] io::Error),
     /// A metric exists twice or has a bad name.
@@ -69,7 +70,7 @@ pub enum AppError {
     /// A task panicked.
     #[error("an internal task panicked; see the log for the location")]
     Part(#[from] JoinError),
-    /// A task ended without a stop.
+    /// A task ended although no shutdown was requested.
     #[error("an internal task ended unexpectedly")]
     EndedEarly,
     /// Not all tasks ended in time.

@@ -1,5 +1,5 @@
-//! Builds all parts, binds ports, and starts and stops the parts in order. Must not have other
-//! logic.
+//! The daemon behind `truemirror run`. This crate wires the other crates together: it binds the
+//! ports, starts the components, and shuts them down in order. The mirroring logic lives elsewhere.
 
 mod active_cluster;
 mod connections;
@@ -42,15 +42,16 @@ use self::error::STOP_DEADLINE;
 use self::reload::Reload;
 use self::signals::Signals;
 
-/// A mirror that leads partitions as a broker needs time to give them back to the real brokers.
+/// During a takeover, truemirror acts as a broker and leads partitions. It needs extra time to hand
+/// them back to the real brokers.
 const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
     truemirror_mirror::TAKEOVER_GRACE.saturating_add(Duration::from_secs(3));
 
-/// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the
-/// mirrors of `path` on SIGHUP and after a change of the file.
+/// Runs the daemon until SIGTERM or SIGINT. A second signal exits immediately. Reloads the mirrors
+/// from `path` on SIGHUP and whenever the file changes.
 ///
 /// # Errors
-/// [`AppError`]: the daemon could not start, or did not end in order.
+/// [`AppError`]: the daemon could not start, or did not shut down cleanly.
 #[truemirror_host::boxed]
 pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
     let mut signals = Signals::new().map_err(AppError::Signals)?;
@@ -95,7 +96,7 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
             info!(signal = name, "stopping");
             Ok(())
         }
-        // A part that ends before the stop has failed, also if it returns no error.
+        // A component that ends before shutdown has failed, even if it returns no error.
         Some(ended) = daemon.parts.join_next() => {
             ended.map_err(AppError::Part).flatten().and(Err(AppError::EndedEarly))
         }
@@ -139,8 +140,8 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
     }
 }
 
-/// Waits for all parts, and returns the first error. The HTTP endpoint is told to stop only when it
-/// is the last part, so that it shows the mirrors stop.
+/// Waits for all components, and returns the first error. The HTTP endpoint is stopped last, so
+/// that it can still be queried while the mirrors shut down.
 async fn drain(
     parts: &mut JoinSet<Result<(), AppError>>,
     http_stop: &CancellationToken,

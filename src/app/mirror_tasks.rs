@@ -1,5 +1,6 @@
-//! Builds the parts of one mirror, and runs its tasks: topics, data path and jobs. Must not know
-//! the other mirrors.
+//! Builds and runs the tasks of a single mirror: topic preparation, record replication (the data
+//! path), and the background jobs for consumer offsets, configs, ACLs, quotas and failover. It
+//! knows nothing about the other mirrors of the process.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -54,10 +55,10 @@ use crate::error::AppError;
 use crate::owners::Owners;
 use crate::view::MirrorView;
 
-/// The parts of the process that all mirrors use.
+/// The process-wide components that all mirrors share.
 pub(super) struct ProcessParts {
     pub(super) sidecar_id: Arc<str>,
-    /// The connections for questions to other processes.
+    /// Connections for querying other truemirror processes.
     pub(super) inspections: Arc<Peers>,
     pub(super) metrics: Metrics,
     pub(super) to_destination: Secured,
@@ -66,7 +67,7 @@ pub(super) struct ProcessParts {
     pub(super) stop: CancellationToken,
 }
 
-/// The configuration and the parts of the process from which a mirror is built.
+/// Everything that is needed to build one mirror.
 pub(super) struct MirrorBuilder<'a> {
     pub(super) config: &'a Config,
     pub(super) mirror: &'a Mirror,
@@ -76,7 +77,8 @@ pub(super) struct MirrorBuilder<'a> {
     pub(super) memory_share: Arc<AtomicUsize>,
     /// Cancelled when source and destination are known to be different clusters.
     pub(super) clusters_differ: CancellationToken,
-    /// The takeover of the first mirror of the process, whose lock all later ones share.
+    /// The takeover client of the process's first mirror. Later mirrors share its lock, because a
+    /// process can register as only one broker at a time.
     pub(super) first_takeover: &'a mut Option<Takeover>,
 }
 
@@ -98,7 +100,8 @@ impl MirrorBuilder<'_> {
         self.set_pairing(&context, &upstream);
         let takeover = self.takeover(&context);
 
-        // One entry per topic in comparison. If the queue is full, the mirror retries.
+        // One entry per topic whose logs are being compared. If the queue is full, the mirror
+        // retries.
         let (hold, hold_requests) = mpsc::channel(256);
         let configs = ConfigSync {
             context: context.clone(),
@@ -152,7 +155,7 @@ impl MirrorBuilder<'_> {
         Ok((view, tasks))
     }
 
-    /// Each mirror has connections of its own to both clusters, and its own stop token.
+    /// Each mirror has its own connections to both clusters, and its own stop token.
     fn context(&self, topics: watch::Receiver<Arc<TopicSet>>) -> Result<MirrorContext, AppError> {
         let Self {
             config,
@@ -212,7 +215,8 @@ impl MirrorBuilder<'_> {
     }
 
     fn set_pairing(&self, context: &MirrorContext, upstream: &Upstream) {
-        // A drill copies the table of its mirror, but runs in one direction.
+        // A drill (a failover rehearsal) copies the settings of its mirror, but runs in one
+        // direction only.
         let pairing = if is_of_drill(&self.mirror.name) {
             None
         } else {
@@ -245,7 +249,7 @@ impl MirrorBuilder<'_> {
         servers.map(Address::to_string).collect()
     }
 
-    /// `None` if the mirror copies no group.
+    /// `None` if consumer offset sync is disabled.
     fn copied_groups(&self) -> Option<NameFilter> {
         let groups = &self.mirror.groups;
         groups.sync.then(|| groups.filter.clone())
@@ -343,7 +347,7 @@ impl MirrorBuilder<'_> {
         }
     }
 
-    /// All jobs but that for the offsets of groups.
+    /// All jobs except consumer offset sync.
     fn other_jobs(
         &self,
         view: &MirrorView,
@@ -395,7 +399,8 @@ impl MirrorBuilder<'_> {
             view.switcher.clone().watch_final_configs(),
             epochs::run(context.clone()),
             finishing::run(context.clone()),
-            // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
+            // Also runs with `read_only = "detect"`, to remove the ACLs of an earlier
+            // configuration.
             read_only::run(read_only),
             view.write_fence.clone().run(),
             source_watch::run(

@@ -1,6 +1,6 @@
-//! The mirrors of this process. Each mirror has separate tasks, connections and a stop token, so
-//! that it can start, stop or change while the others go on. Must not know where a configuration
-//! comes from.
+//! Supervises the mirrors of this process, and applies reloaded configurations to them. Each mirror
+//! has its own tasks, connections and stop token, so it can be started, stopped or restarted while
+//! the others keep running. Reading the configuration file is left to `reload`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use crate::view::MirrorView;
 /// The running mirrors. Other parts see them through [`Mirrors::views`] and [`Mirrors::work`].
 pub(super) struct Mirrors {
     process: ProcessParts,
-    /// The active configuration: the mirrors of the last reload, and all other tables from the
-    /// start of the process.
+    /// The active configuration: the mirrors from the last reload, and all other sections as they
+    /// were at startup.
     config: Config,
     running: BTreeMap<String, Running>,
     /// Topic filters of earlier configurations of this process. Removing a mirror removes its
@@ -46,7 +46,7 @@ struct Running {
     origin: StartTrigger,
 }
 
-/// The cause of the start of a mirror. It decides what an error in the configuration of the mirror ends.
+/// Why a mirror was started. This decides whether a configuration error in the mirror is fatal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StartTrigger {
     /// The error ends the process.
@@ -93,14 +93,15 @@ impl Mirrors {
         self.work.subscribe()
     }
 
-    /// Runs until the stop, and then until every mirror has ended. Applies new configurations from
+    /// Runs until shutdown, and then until every mirror has ended. Applies new configurations from
     /// `configs`.
     pub(super) async fn run(mut self, mut configs: mpsc::Receiver<Config>) -> Result<(), AppError> {
         let mut membership = self.process.group.membership();
         loop {
             self.give_up_orphans();
             tokio::select! {
-                // The stop comes first, so that a mirror that ends by it does not count as failed.
+                // Shutdown is polled first, so that a mirror that ends because of it does not count
+                // as failed.
                 biased;
                 () = self.process.stop.cancelled() => break,
                 Some(ended) = self.tasks.join_next() => {
@@ -120,7 +121,7 @@ impl Mirrors {
         outcome
     }
 
-    /// Handles a mirror that ended without a stop.
+    /// Handles a mirror that ended without being told to.
     fn handle_early_end(
         &mut self,
         name: &str,
@@ -145,7 +146,7 @@ impl Mirrors {
         }
     }
 
-    /// Applies the mirrors of `new`. Unchanged mirrors go on without a restart.
+    /// Applies the mirrors of `new`. Unchanged mirrors keep running.
     async fn apply(&mut self, new: Config) -> Result<(), AppError> {
         let changes = self.config.changes_to(&new);
         let Changes {
@@ -195,8 +196,9 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Remembers the old topic filters of changed mirrors, because topics that a new filter leaves
-    /// out may be stopped. Removing a mirror stops no topics, even if the mirror returns later.
+    /// Remembers the old topic filters of changed mirrors, because topics that the new filter no
+    /// longer selects may have to be stopped. Removing a mirror stops no topics, even if the mirror
+    /// is added again later.
     fn remember_filters(&mut self, changes: &Changes) {
         for name in &changes.removed {
             self.earlier.remove(name);
@@ -211,7 +213,7 @@ impl Mirrors {
         }
     }
 
-    /// Ends mirrors and waits for their last responses.
+    /// Stops mirrors and waits for their in-flight requests.
     async fn end_mirrors(&mut self, names: impl Iterator<Item = &String>) -> Result<(), AppError> {
         let mut ending = Vec::new();
         for name in names {
@@ -235,7 +237,7 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Shows the running mirrors to the other parts of the process.
+    /// Publishes the running mirrors to the other components of the process.
     fn publish(&self) {
         let views = self.config.mirrors.iter();
         let views = views.filter_map(|mirror| self.running.get(&mirror.name));
@@ -295,7 +297,7 @@ impl Mirrors {
     }
 }
 
-/// All mirrors get the same part of `limits.memory`.
+/// `limits.memory` is split evenly between the mirrors.
 fn memory_of_each_mirror(config: &Config) -> usize {
     config.limits.memory_bytes / config.mirrors.len().max(1)
 }

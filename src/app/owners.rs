@@ -1,5 +1,6 @@
-//! Collects the observations of the owners of a mirror's partitions, from all processes. Must not
-//! judge them.
+//! Asks every truemirror process about the partitions that it replicates for a mirror. Only that
+//! process, the partition's *owner*, knows how old the copy is and how the partition was stopped.
+//! These *observations* are only collected here; the callers evaluate them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +13,11 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_mirror::observer::Observer;
 use truemirror_wire::mirror_rpc::DescribeCopiesRequest;
 
-/// The partitions of a process that takes longer have no observation.
+/// If a process takes longer to respond, its partitions are left without an observation.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// A missed deadline of a call closes its connection for other requests, so the call has more time
-/// than its caller.
+/// A call that times out closes a connection that other requests share, so the call gets a longer
+/// timeout than its caller waits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The processes that can own partitions of one mirror. Cheap to clone.

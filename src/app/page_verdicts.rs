@@ -1,5 +1,6 @@
-//! The verdicts for the status page, with the age of the commits. Only the process that copies the
-//! commits knows it, and at the active site of a pair that is a process of the other site.
+//! Supplies the status page with each mirror's readiness report (its *verdict*), and adds the age
+//! of the synced consumer offsets. Only the process that syncs the offsets knows that age. At the
+//! active site of a pair, that process runs at the other site and has to be queried.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,11 +17,11 @@ use truemirror_readiness::{Depth, Process, Verdict};
 
 use crate::view::View;
 
-/// The status page shows a cluster as silent after this time.
+/// After this time, the status page shows a cluster as not responding.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(4);
 const AGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after a listener has not responded. A firewall between the sites must not delay each
-/// verdict, and a refused login must not fill the log of the other site.
+/// The backoff after a listener has not responded. A firewall between the sites must not delay
+/// every verdict, and rejected credentials must not flood the other site's log.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 pub(crate) fn source(view: View) -> ReportSource {
@@ -59,7 +60,8 @@ impl PageVerdicts {
             requests.push(self.request_age(listener, &verdict.mirror));
         }
 
-        // While the work moves, two processes can have an age. The larger one understates nothing.
+        // During a rebalance, two processes may both report an age. The larger one is the safe
+        // choice.
         let ages = join_all(requests).await;
         ages.into_iter().flatten().reduce(f64::max)
     }
@@ -96,7 +98,7 @@ impl PageVerdicts {
     }
 }
 
-/// `None` for a loopback address of another host: here it would lead to another program.
+/// `None` for a loopback address of another host, which would reach the wrong program from here.
 fn usable_listener(process: &Process, own_host: &str) -> Option<Address> {
     let listener: Address = process.listener.parse().ok()?;
     let is_loopback = listener

@@ -1,6 +1,8 @@
-//! Probes the paths of this process to both clusters and to the other processes, and tells the
-//! group. A single process probes nothing. Must not decide who does the work:
-//! `domain::assign::paths` does.
+//! Probes this process's connectivity to the brokers of both clusters and to the other truemirror
+//! processes, and publishes the results to their group, so that work can move to a better connected
+//! process. A *path* is the connection to one such target.
+//!
+//! A process that runs alone sends no probes. `domain::assign::paths` decides who gets the work.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,13 +28,13 @@ use crate::view::{MirrorView, View};
 
 /// The time between two probes, and the time limit of each.
 const INTERVAL: Duration = Duration::from_secs(4);
-/// The pause between two questions to other processes about a silent source. Shorter than the time
-/// after which a stop takes a source for dead.
+/// How often the other processes are asked about a source that is not responding. Shorter than the
+/// time after which a failover considers the source dead.
 const ASK_OTHERS_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Probes {
     pub(crate) view: View,
-    /// Not the connections of other requests: a missed deadline closes a connection.
+    /// Separate from the connections of other requests, because a timeout closes the connection.
     pub(crate) peers: Peers,
     /// The broker id of takeovers.
     pub(crate) takeover_broker: Option<BrokerId>,
@@ -96,7 +98,7 @@ impl Probes {
         let brokers = leaders.brokers.keys().copied();
         let brokers = brokers.filter(|id| Some(*id) != self.takeover_broker);
 
-        // No other request of a mirror uses this lane.
+        // No other request of a mirror uses this connection.
         let ping = |id| async move {
             cluster
                 .broker(id, Lane::Heartbeat)
@@ -143,8 +145,8 @@ impl Probes {
         failed
     }
 
-    /// Adds the path to the source as a whole. If the source is lost, this path replaces those to
-    /// its brokers.
+    /// Adds the result for the source cluster as a whole. If it is unreachable, this single result
+    /// replaces those of its brokers.
     fn judge_source(&self, mirror: &MirrorView, failed: &mut BTreeMap<Target, bool>) {
         let name = &mirror.configured.name;
         let is_broker =
@@ -155,8 +157,9 @@ impl Probes {
             .iter()
             .all(|(target, has_failed)| *has_failed || !is_broker(target));
 
-        // If no process reaches the source, it counts as failed at once. Otherwise only a fetch
-        // would fail, after the request timeout, and a stop would wait for the source that long.
+        // If no process can reach the source, mark it as failed immediately. Otherwise the failure
+        // would only surface when a fetch hits the request timeout, and a failover would wait that
+        // long.
         if is_silent
             && contact.reachable
             && contact.since_last_answer > Some(SILENT)
@@ -166,8 +169,8 @@ impl Probes {
             mirror.source_contact.failed(&error);
         }
 
-        // An open connection still answers probes after a password has changed. So the source also
-        // counts as lost if another request has failed.
+        // An open connection still responds to probes after a password change. So the source also
+        // counts as unreachable if another request has failed.
         let is_lost = is_silent || contact.error.is_some();
         if is_lost {
             failed.retain(|target, _| !is_broker(target));
@@ -175,8 +178,8 @@ impl Probes {
         failed.insert(source, is_lost);
     }
 
-    /// Asks the other processes about a source that does not answer here. A stop must not take this
-    /// for the death of the source.
+    /// Asks the other processes about a source that this process cannot reach. A failover must not
+    /// mistake a local network problem for a dead source.
     async fn ask_about_sources(&self) {
         let group = &self.view.group;
         let mut not_before: BTreeMap<Arc<str>, Instant> = BTreeMap::new();
@@ -224,7 +227,8 @@ impl Probes {
         }
     }
 
-    /// True if the source has failed here, or if it is quiet while a stop waits.
+    /// True if a request to the source has failed here, or if the source has not responded recently
+    /// while topics are being stopped.
     fn is_source_in_doubt(&self, mirror: &MirrorView) -> bool {
         let contact = mirror.source_contact.view();
         let is_quiet = contact

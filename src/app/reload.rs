@@ -1,4 +1,5 @@
-//! Reads the configuration file again on SIGHUP and after a change. Must not apply it.
+//! Reloads the configuration file on SIGHUP and whenever it changes. A valid configuration is sent
+//! on to `mirrors`, which applies it.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -16,7 +17,8 @@ use truemirror_host::wall_clock_ms;
 use truemirror_kafka::network::login::local_faults::local_faults;
 use truemirror_metrics::Metrics;
 
-/// Interval of checks for a changed file. Polling, because mounted files send no notifications.
+/// How often the file is checked for changes. It is polled because mounted files send no
+/// notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Identifies a version of the file. The inode detects a replaced link target, as in Kubernetes.
@@ -30,10 +32,10 @@ struct Stamp {
 /// Watches the configuration file.
 pub(super) struct Reload {
     pub(super) path: PathBuf,
-    /// The configuration whose mirrors run.
+    /// The configuration of the running mirrors.
     pub(super) applied: Config,
-    /// A newer configuration that names a file which cannot be used. A secret can arrive later than
-    /// the configuration, so each poll tries it again.
+    /// A newer configuration that refers to an unusable file. A secret may be mounted later than
+    /// the configuration, so every poll retries it.
     pub(super) waiting: Option<Config>,
     pub(super) hangup: Signal,
     pub(super) metrics: Metrics,
@@ -41,7 +43,7 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    /// Sends every new configuration until the stop. Logs the errors of a bad file, sets the
+    /// Sends every new configuration until shutdown. An invalid file is reported in the log and a
     /// metric, and changes nothing.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         self.record_success();
@@ -62,11 +64,11 @@ impl Reload {
                 }
                 _ = polls.tick() => {
                     let polled = self.stamp().await;
-                    // Wait until the file stays unchanged: a program may still write it.
+                    // Wait until the file stops changing, since it may be only partly written.
                     let is_settled = polled == last_polled;
                     last_polled = polled;
                     if polled == loaded {
-                        // The log has the faults of the first try.
+                        // The errors were already logged on the first attempt.
                         self.apply_waiting().await.ok();
                         continue;
                     }

@@ -1,5 +1,5 @@
-//! Logs when the cluster of this site becomes active or the standby. Must not decide a direction:
-//! the planner does.
+//! Logs a line whenever this site's cluster becomes the active cluster or the standby. The role is
+//! derived from each topic's replication direction, which the failback planner decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use truemirror_domain::side::BySide;
 
 use crate::view::{MirrorView, View};
 
-/// The shortest time between two plans, which take long with many topics.
+/// The minimum time between two runs of the planner, which is slow with many topics.
 const SPACING: Duration = Duration::from_secs(1);
 
-/// The longest time between two plans: a command at the other site need not change a record here.
+/// The maximum time between two runs of the planner. A command at the other site does not always
+/// change the local state topic.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The role of a mirror's destination.
@@ -79,7 +80,7 @@ fn log_new_role(view: &View, mirror: &MirrorView, logged: &mut BTreeMap<Arc<str>
         return;
     };
 
-    // After a disaster, the records of the site that returns still say that it is active.
+    // When a site comes back after an outage, its own state topic still says that it is active.
     let is_other_site_unread = plan.is_some_and(|plan| plan.link == Link::Unreadable);
     if is_other_site_unread && role != Role::Standby && !logged.contains_key(name) {
         return;
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_without_a_direction_changes_no_role() {
+    fn topics_without_a_direction_do_not_affect_the_role() {
         use Direction::{Conflict, Destination, Open, Source};
 
         for (directions, role) in [

@@ -1,5 +1,6 @@
-//! Joins the listener to the mirrors of this process: hands each call to the part of the mirror
-//! that does the work. Must not decide anything.
+//! Connects the listener, which receives the requests of CLI commands and other truemirror
+//! processes, to the mirrors of this process. Each request is simply delegated to the component
+//! that handles it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,10 +30,10 @@ use truemirror_wire::switch_record::SwitchResult;
 
 use crate::view::View;
 
-/// A stop waits this long for the last ACLs, quotas and configs of groups.
+/// How long stopping a topic waits for the final sync of ACLs, quotas and group configs.
 const LAST_ROUNDS: Duration = Duration::from_secs(2);
 
-/// The service behind the listener.
+/// The service that handles the listener's requests.
 pub(crate) fn mirror_service(view: &View, status: StatusSource) -> MirrorService {
     let forecasts = Forecasts::new({
         let view = view.clone();
@@ -216,7 +217,7 @@ impl Sources for View {
         Box::pin(async move {
             if let Some(configs) = configs {
                 let jobs = Arc::clone(&configs.context.jobs);
-                // Each job logs its own failure, and a stop goes on.
+                // Each job logs its own failure, which does not hold up the stop.
                 let _outcomes = tokio::join!(
                     configs.last_round(&topics),
                     tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds())

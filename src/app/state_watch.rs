@@ -1,5 +1,6 @@
-//! Reports a state topic that takes no writes: in the log, in a metric and on the status page. Must
-//! not find the cause: `coordinator` does.
+//! Monitors whether truemirror's internal state topic is writable, because a switch or failover
+//! would fail otherwise. Problems are reported in the log, in a metric and on the status page. The
+//! `coordinator` crate diagnoses the cause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,8 @@ const CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between two checks while all is well.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
-/// A state partition is ready after its first write. A longer wait counts as a refusal, also
-/// without a known cause.
+/// A state partition is ready after its first write. If that takes longer than this, the topic is
+/// reported as unwritable even without a known cause.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct StateWatch {
@@ -27,7 +28,7 @@ pub(super) struct StateWatch {
     pub(super) request_timeout: Duration,
     pub(super) states: Handle,
     pub(super) metrics: Metrics,
-    /// Takes the error with its remedy.
+    /// Receives the error and its remedy, for display.
     pub(super) shown: watch::Sender<Option<String>>,
 }
 
@@ -51,12 +52,12 @@ impl StateWatch {
             let checked = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
             checked_at = Instant::now();
 
-            // A cause counts only if two checks in a row find one: the election of a leader is over
-            // sooner.
+            // A cause is reported only if two consecutive checks find one, which filters out leader
+            // elections.
             let is_repeated = had_cause;
             had_cause = matches!(checked, Ok(Some(_)));
             match checked {
-                // A silent destination has its own alert.
+                // An unreachable destination has its own alert.
                 Err(error) => {
                     ready_at = checked_at;
                     let error = error.to_string();

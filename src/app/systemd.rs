@@ -1,5 +1,5 @@
-//! Tells systemd that the process has started, as sd_notify(3) describes. Must not wait for a
-//! cluster: the process has to run while one is away.
+//! Tells systemd that the process has started, as sd_notify(3) describes. This does not wait for
+//! any cluster, because the process has to run while one is down.
 
 use std::ffi::OsStr;
 use std::io;

@@ -1,5 +1,8 @@
-//! The regular look at the mirrors that a process coordinates. It notes lasting differences for both
-//! sites, and shows the verdicts in the log and the metrics. Must not judge: `readiness` does.
+//! Periodically checks the failover readiness of the mirrors that this process coordinates, and
+//! publishes each result (a *verdict*, computed by `readiness`) to the log and the metrics.
+//!
+//! Differences between the clusters that persist are saved as a *note*, a record in the state topic
+//! that both sites can read. Obsolete notes are removed here too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,11 +25,11 @@ use truemirror_sync::jobs::context::MirrorContext;
 use crate::verdicts::{LONGEST_TIMEOUT, Occasion};
 use crate::view::{MirrorView, View};
 
-/// The pause between two regular inspections. With a session timeout of 10 s, the log names a dead
-/// process of the other site within a minute.
+/// The interval between two periodic checks. With a session timeout of 10 s, a dead process at the
+/// other site is logged within a minute.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// The shortest pause, after news of a job or a new note.
+/// The minimum interval, used after a job's status or a note has changed.
 const SPACING: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
@@ -68,7 +71,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
             looks.push((mirror.lister.context.stop.clone(), of_mirror));
         }
 
-        // A reload may have removed a mirror during the look. Its metrics must not come back.
+        // A reload may have removed a mirror during the check. Its metrics must not reappear.
         looks.retain(|(stop, _)| !stop.is_cancelled());
         let verdicts: Vec<_> = looks.into_iter().flat_map(|(_, found)| found).collect();
 
@@ -87,7 +90,8 @@ async fn until_news(view: &View) {
     }
 }
 
-/// True if the note has changed. After an error, the next look writes it again.
+/// Saves the persistent differences, and returns true if the note changed. A failed write is
+/// retried by the next check.
 async fn note_differences(
     mirror: &MirrorView,
     comparison: &Comparison,
@@ -148,7 +152,7 @@ fn show_losses(verdicts: &[Verdict], metrics: &Metrics) {
             loss.most_seconds,
         ];
 
-        // An unknown upper bound lies above every threshold of an alert.
+        // An unknown upper bound must exceed every alert threshold.
         for (gauge, bound) in gauges.into_iter().zip(bounds) {
             let value = bound.unwrap_or(f64::INFINITY);
             gauge.with_label_values(&labels).set(value);
@@ -156,14 +160,15 @@ fn show_losses(verdicts: &[Verdict], metrics: &Metrics) {
     }
 }
 
-/// Logs the findings whose texts are not in `logged`. Returns the texts of all that are in the log
-/// and still hold.
+/// Logs the findings whose texts are not in `logged`. Returns the texts of all logged findings that
+/// still apply.
 fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet<String> {
     let mut current = BTreeSet::new();
     for verdict in verdicts {
         let mirror = &verdict.mirror;
         for finding in &verdict.findings {
-            // Such a finding only repeats that the source is unreachable, which the log has already.
+            // Such a finding only repeats that the source is unreachable, which has already been
+            // logged.
             let awaits_source = finding.is(Code::TopicHidden) && finding.severity == Severity::Wait;
             if awaits_source || !finding.rules().is_logged {
                 continue;
@@ -179,7 +184,8 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
     current
 }
 
-/// An operator accepts one outage of the old cluster, and not a later one.
+/// Withdraws the operator's consent to finish a migration without reading the old cluster's end
+/// offsets, once they are readable again. The consent covers one outage, not a later one.
 async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
     let MirrorContext { mirror, states, .. } = &view.lister.context;
     let mut readable = states
@@ -202,8 +208,8 @@ async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
         .ok()
 }
 
-/// Removes the notes that are of no more use: the first ends of a source that its copy has reached,
-/// and the notes about deleted rescue topics.
+/// Removes obsolete notes: the source's initial end offsets once the copy has reached them, and the
+/// notes about rescue topics that have been deleted.
 async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     let MirrorContext {
         mirror,
@@ -236,8 +242,8 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         .ok()?;
     let ends = topic_ends(destination, &metadata, &names, OffsetKind::HighWatermark).await;
 
-    // The topic may have been stopped during the requests. Then the records of clients would count
-    // as copies.
+    // The topic may have been stopped during the requests. Records from producers would then be
+    // mistaken for mirrored ones.
     first_ends.retain(|name, first_ends| {
         let Some(ends) = ends.get(name) else {
             return false;

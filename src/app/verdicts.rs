@@ -1,5 +1,8 @@
-//! The verdicts on readiness in a running process, with what only its owners and jobs know. Must not
-//! judge: `readiness` does.
+//! Produces the readiness report (the *verdict*) of each mirror inside a running process. It gives
+//! `readiness`, which applies the rules, the facts that only the daemon has: the progress of
+//! replication and the results of the sync jobs.
+//!
+//! If this process cannot reach a cluster, it uses the verdict of a process that can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +23,10 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use crate::view::{MirrorView, View};
 
 pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit of each read for the applications. All reads must fit into one call.
+/// The timeout of each request for the report on applications. All of them must fit into one call.
 const APPLICATIONS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The time limit of an urgent request, if the source has already been silent for this long. Also
-/// the time that this process has before it asks the others.
+/// The timeout of an urgent request, if the source has already been unresponsive for this long.
+/// Also how long this process tries on its own before it asks the others.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +44,7 @@ fn silent_clusters(verdicts: &[Verdict]) -> usize {
 }
 
 impl View {
-    /// Asks another process for its report. That process does not ask further ones.
+    /// Asks another process for its report. That process does not forward the request again.
     pub(crate) async fn ask(
         &self,
         address: &Address,
@@ -53,7 +56,7 @@ impl View {
         };
         let limit = timeout_of(&request) + SHORT_TIMEOUT;
 
-        // A missed deadline of the call would close the connection for other requests.
+        // The call gets a longer timeout, because a timeout would close the shared connection.
         let call = self
             .inspections
             .call(address, &request, 3 * LONGEST_TIMEOUT);
@@ -61,7 +64,7 @@ impl View {
         serde_json::from_slice(&response.report).ok()
     }
 
-    /// A cluster counts as silent only if no process reaches it.
+    /// A cluster is reported as unreachable only if no process can reach it.
     #[truemirror_host::boxed]
     pub(crate) async fn report(&self, request: DescribeReadinessRequest) -> Report {
         let is_loading = !self.states.model().is_loaded();
@@ -100,14 +103,16 @@ impl View {
         serde_json::to_vec(&join_all(inspections).await).unwrap_or_default()
     }
 
-    /// True if this process has no lease, lacks the states, or has a broken path.
+    /// True if this process has no lease, has not loaded the state topic, or has a connectivity
+    /// problem.
     fn is_impaired(&self) -> bool {
         !self.group.lease().may_decide()
             || !self.states.model().is_loaded()
             || *self.group.paths().borrow() != Paths::default()
     }
 
-    /// A request can name a mirror also by the name of its pair. No name means all mirrors.
+    /// A request may also refer to a mirror by the name of its pair. An empty list means all
+    /// mirrors.
     fn is_requested(&self, mirror: &Arc<str>, requested: &[Arc<str>]) -> bool {
         let has_pair = || {
             let pairing = self.states.pairing(mirror);
@@ -116,8 +121,8 @@ impl View {
         requested.is_empty() || requested.contains(mirror) || has_pair()
     }
 
-    /// The verdicts of this process. If a cluster is silent here, those of a process that reaches
-    /// both clusters.
+    /// This process's verdicts or, if it cannot reach a cluster, those of a process that reaches
+    /// both.
     pub(crate) async fn inspect(
         &self,
         mirror: &MirrorView,
@@ -138,7 +143,7 @@ impl View {
             self.others()
         };
 
-        // `Err` is no failure: it ends the join without waiting for the other processes.
+        // `Err` is not a failure here. It ends the join without waiting for the other processes.
         let here = async {
             let verdicts = self.inspect_here(mirror, depth, limit, occasion).await;
             if others.is_empty() || silent_clusters(&verdicts) == 0 {
@@ -171,7 +176,8 @@ impl View {
     ) -> Vec<Verdict> {
         let observations = match depth {
             Depth::Names | Depth::Contact => Observations::new(),
-            // A failover must not wait for a silent process. Its result has the observations too.
+            // A failover must not wait for an unresponsive process. The failover's result includes
+            // the observations anyway.
             Depth::Findings => timeout(limit / 4, mirror.owners.observe())
                 .await
                 .unwrap_or_default(),
@@ -198,8 +204,8 @@ impl View {
         let reaches_clusters =
             |report: &Report| !report.mirrors.is_empty() && silent_clusters(&report.mirrors) == 0;
 
-        // The delay spares the other processes: `inspect` drops this future as soon as both
-        // clusters have answered here.
+        // The delay avoids needless requests: `inspect` drops this future as soon as both clusters
+        // have responded to this process.
         tokio::time::sleep(SHORT_TIMEOUT).await;
 
         let request = Depth::Contact.request(Some(mirror), limit / 2);

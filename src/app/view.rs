@@ -1,5 +1,5 @@
-//! The view of the parts of the process: readiness, status, and gauges that are
-//! computed at each request. Must not change anything but gauges.
+//! Read-only access to the running components of the process. It provides the conditions for
+//! `/readyz`, the status report, and the gauges that are computed on each scrape.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,8 +41,8 @@ use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 use crate::owners::Owners;
 
-/// Time limit for the connection to another process, and for its response. The status page waits
-/// meanwhile.
+/// The timeout for connecting to another process, and for its response. The status page is blocked
+/// in the meantime.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The handles through which the other parts of the process reach one mirror.
@@ -66,7 +66,7 @@ pub(super) struct MirrorView {
 }
 
 impl MirrorView {
-    /// The line for `/readyz` while the first request to the source has no outcome.
+    /// The line for `/readyz` while the first request to the source is still pending.
     fn awaited_source(&self) -> Option<String> {
         let contact = self.source_contact.view_of_responses();
         let has_named_its_id = self.lister.context.source.cluster_id().is_some();
@@ -90,7 +90,7 @@ impl MirrorView {
     }
 }
 
-/// The data of the process. Cheap to clone.
+/// Handles to the components of the process. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct View {
     pub(super) mirrors: watch::Receiver<Arc<[MirrorView]>>,
@@ -102,7 +102,7 @@ pub(super) struct View {
     pub(super) state_partitions: i32,
     /// When the process started, in milliseconds since 1970.
     pub(super) started_ms: i64,
-    /// The connections for the verdicts of other processes.
+    /// Connections for requesting readiness reports from other processes.
     pub(super) inspections: Arc<Peers>,
 }
 
@@ -149,7 +149,8 @@ impl View {
         let mut missing = Vec::new();
 
         let destination = destination_view(&mirrors);
-        // The contacts learn of the first listing only when it has ended at both clusters.
+        // The contact status is updated only after the first topic listing has completed on both
+        // clusters, so a known cluster ID also counts as a response.
         let has_named_its_id = |mirror: &MirrorView| mirror.destination.cluster_id().is_some();
         if let Some(error) = destination.error {
             missing.push(format!(
@@ -170,7 +171,8 @@ impl View {
             .map(|mirror| (&*mirror.configured.name, mirror.topics.borrow().known));
         missing.extend(unknown_work(may_lead, knows_topics));
 
-        // A silent source is no obstacle, but the conditions above wait for its first listing.
+        // An unresponsive source does not block readiness, but the conditions above wait for its
+        // first topic listing, so it is worth mentioning.
         if !missing.is_empty() {
             missing.extend(mirrors.iter().filter_map(MirrorView::awaited_source));
         }
@@ -190,7 +192,7 @@ impl View {
         })
     }
 
-    /// A cluster that has never answered is silent for the `uptime` of the process.
+    /// For a cluster that has never responded, the time since the last contact is `uptime`.
     fn set_cluster_gauges(&self, metrics: &Metrics, uptime: Duration) {
         let silent_seconds = |since: Option<Duration>| since.unwrap_or(uptime).as_secs_f64();
         let mirrors = self.mirrors();
@@ -251,12 +253,12 @@ impl View {
             .unwrap_or_default()
     }
 
-    /// Describes the mirrors at all other processes, at each request.
+    /// Asks all other processes to describe their mirrors, on each request.
     pub(super) fn peers_source(&self, secured: Secured) -> http::PeersSource {
         let view = self.clone();
 
-        // Not the connections of the coordinator: a missed deadline closes a connection, with the
-        // state changes on it.
+        // These connections are separate from the coordinator's, because a timeout closes a
+        // connection and would abort the state changes in flight on it.
         let connections = Arc::new(Peers::new(secured));
         Arc::new(move || {
             let requests = view
@@ -461,8 +463,8 @@ fn recorded_mirrors<'n>(
     recorded
 }
 
-/// Sets the gauge of the stopped topics whose source has got further records. Its label has only
-/// the first producer, so that a further one does not begin another series.
+/// Sets the gauge of stopped topics whose source has received more records. The label names only
+/// the first producer, so that additional producers do not start new time series.
 fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
     let mirrors = model.mirrors().into_keys();
     let late_writes: Vec<_> = mirrors
@@ -486,7 +488,7 @@ fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
     }
 }
 
-/// Shows partitions as STOPPING while their groups wait for their last offsets.
+/// Shows partitions as STOPPING until the final consumer offsets of their groups are synced.
 fn delay_stops(mirror: &mut MirrorStatus, rounds: &LastRounds) {
     let delay =
         |topic: &Arc<str>, partition, state: &mut PartitionState, reason: &mut Option<String>| {
@@ -593,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_is_shown_as_this_process_knows_it() {
+    fn group_gauges_and_status_reflect_the_current_membership() {
         let metrics = Metrics::new("0").unwrap();
         let this = member("a", Some(1), 5);
         let other = member("b", None, 6);
