@@ -1,6 +1,7 @@
-//! Lays out a long finding in several lines. Must not break a command.
+//! Splits a long message into one line per clause, at its semicolons. Shell commands in the message
+//! are kept intact, so that they can be pasted.
 
-/// A text of up to so many bytes stays as it is.
+/// Text of up to this many bytes is not split.
 const WIDTH: usize = 100;
 
 /// A long text gets a line for each of its clauses.
@@ -19,8 +20,8 @@ pub(crate) fn lines(text: &str) -> Vec<&str> {
     lines
 }
 
-/// Splits at the first semicolon outside of brackets. Nothing behind the first flag of a command
-/// is split, because a quoted name can have a semicolon.
+/// Splits at the first semicolon outside parentheses. Nothing after the first flag of a command is
+/// split, because a quoted name can contain a semicolon.
 fn first_clause(text: &str) -> Option<(&str, &str)> {
     let prose = text.split(" --").next()?;
     prose.match_indices("; ").find_map(|(place, separator)| {

@@ -1,5 +1,5 @@
-//! What `run` would find and do with a configuration, before it runs. `survey` reads the clusters,
-//! `check` reports the obstacles, and `plan` lists the changes. Must not change a cluster.
+//! Previews what `truemirror run` would do with a configuration, without changing any cluster.
+//! `survey` reads the clusters, `check` reports the problems, and `plan` lists the changes.
 
 pub mod check;
 mod clauses;

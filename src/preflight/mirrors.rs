@@ -1,4 +1,4 @@
-//! The mirrors that a command works with. Must not send requests.
+//! Resolves a command's `--mirror` flag to the mirrors in the configuration.
 
 use truemirror_config::{Config, Mirror};
 
@@ -8,11 +8,11 @@ use truemirror_config::{Config, Mirror};
 pub struct UnknownMirror {
     /// The name that was given.
     pub name: String,
-    /// The names there are.
+    /// The names of the configured mirrors.
     pub known: Vec<String>,
 }
 
-/// The mirror of this name, or all mirrors.
+/// The mirror with this name, or all mirrors if no name is given.
 pub fn selected<'c>(
     config: &'c Config,
     name: Option<&str>,
@@ -35,7 +35,7 @@ pub fn selected<'c>(
     }
 }
 
-/// Why a command for one mirror does not know which.
+/// Why a command that needs exactly one mirror cannot choose it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOneMirror {
     /// The configuration does not have the mirror.
@@ -49,7 +49,7 @@ pub enum NotOneMirror {
     Several(Vec<String>),
 }
 
-/// The mirror of this name, or the only one.
+/// The mirror with this name, or the only mirror if no name is given.
 pub fn only<'c>(config: &'c Config, name: Option<&str>) -> Result<&'c Mirror, NotOneMirror> {
     match selected(config, name)?.as_slice() {
         [mirror] => Ok(mirror),

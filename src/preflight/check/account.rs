@@ -1,5 +1,6 @@
-//! A user of this host, and work with the rights of that user. Must not change the rights of the
-//! calling thread.
+//! Looks up a Unix user and runs code as that user, so that `truemirror check`, when run as root,
+//! can test which files the service will be able to read. The code runs on a separate thread, so
+//! the caller keeps its own privileges.
 
 use std::{fs, io, thread};
 
@@ -12,7 +13,7 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// The first entry of `/etc/passwd` that fits.
+    /// The first matching entry of `/etc/passwd`.
     pub(super) fn find(fits: impl Fn(&Self) -> bool) -> Option<Self> {
         let entries = fs::read_to_string("/etc/passwd").ok()?;
         entries.lines().filter_map(Self::parse).find(fits)
@@ -29,8 +30,8 @@ impl Account {
         })
     }
 
-    /// Runs `work` as this user, so that the kernel itself judges modes, ACLs and links. On Linux
-    /// each thread has its own user. Needs root.
+    /// Runs `work` as this user, so that the kernel itself evaluates file modes, ACLs and symlinks.
+    /// On Linux each thread has its own credentials. Requires root.
     pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let as_user = || {
             set_thread_groups(&self.further_groups())?;

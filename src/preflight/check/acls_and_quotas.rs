@@ -1,5 +1,6 @@
-//! Checks that truemirror can copy ACLs and client quotas, if a mirror is configured to. Must not
-//! change them.
+//! The part of `truemirror check` that verifies that ACLs and client quotas can be synced, if the
+//! mirror is configured to sync them. Each result becomes a row of the report. Nothing is changed
+//! on the clusters.
 
 use std::collections::BTreeSet;
 
@@ -18,13 +19,13 @@ use crate::survey::{Connected, MirrorClusters, SurveyError};
 /// Keeps a command below the size that a shell accepts.
 const NAMES_IN_COMMAND: usize = 500;
 
-/// ACLs or quotas. Neither is needed to mirror a topic, so their rows are at most warnings.
+/// ACLs or quotas. A topic can be mirrored without either, so problems are only warnings.
 struct Kind {
     check: &'static str,
     work: When,
     /// The change that needs a permission on the destination.
     change: &'static str,
-    /// Why a cluster cannot have any.
+    /// Why a cluster does not support them.
     unsupported: &'static str,
     /// How an operator of the cluster makes it support them.
     upgrade: &'static str,
@@ -49,8 +50,8 @@ const QUOTAS: Kind = Kind {
     turn_off: "set mirror.quotas.sync = false",
 };
 
-/// Checks that truemirror can read the ACLs of the source, and create them on the destination
-/// without locking anybody out. True if the sync would fail to copy ACLs.
+/// Checks that truemirror can read the source's ACLs, and create them on the destination without
+/// locking anyone out. Returns true if the ACL sync would fail.
 pub(super) async fn acls(
     clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
@@ -152,8 +153,8 @@ pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckRepo
 }
 
 impl Kind {
-    /// The row of one cluster. `found` is what it has, `None` if it cannot have any. True if the
-    /// row is no warning.
+    /// Adds the row for one cluster. `found` describes its ACLs or quotas, and is `None` if it does
+    /// not support them. Returns true if the check passed.
     async fn row(
         &self,
         mirror: &Mirror,

@@ -1,5 +1,6 @@
-//! The row about broker settings that are stricter on the destination. Must not compare them:
-//! `domain::broker_limits` does.
+//! The part of `truemirror check` that warns about broker settings that are stricter on the
+//! destination, such as `transaction.max.timeout.ms`, and could break clients after they move.
+//! `domain::broker_limits` does the comparison.
 
 use truemirror_domain::broker_limits::{REMEDY, stricter_settings};
 use truemirror_domain::side::BySide;

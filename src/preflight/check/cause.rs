@@ -1,5 +1,6 @@
-//! The finding of a row of `check`, and the causes that several rows can share. Must not fold rows:
-//! `short` does.
+//! What a row of the `truemirror check` report has found, and its cause. One problem often affects
+//! many topics or brokers, so the default output (`short`) merges rows with the same `RowCause`
+//! into one entry.
 
 use std::mem::Discriminant;
 use std::sync::Arc;
@@ -11,27 +12,27 @@ use crate::plan::existing::TopicFate;
 use crate::survey::ClusterRefusal;
 use crate::survey::topics::TakenBy;
 
-/// A cause that can affect many topics, brokers or processes. The default output shows the remedy
-/// of only one row for each cause, so a variant has the facts that choose the remedy.
+/// A cause that can affect many topics, brokers or processes. The default output shows only one
+/// remedy per cause, so each variant carries the facts that determine the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RowCause {
-    /// A server cannot be reached, for this kind of error.
+    /// A server is unreachable with this kind of error.
     Unreachable(Discriminant<ConnectError>),
-    /// A bootstrap server belongs to another cluster than the other servers.
+    /// A bootstrap server belongs to a different cluster than the others.
     OtherCluster,
-    /// A broker has no common version of the API with this key.
+    /// A broker supports no usable version of the API with this key.
     MissingApi(i16),
     /// A request about groups has failed at a broker.
     GroupRequestFailed,
-    /// A request about our rights on topics has failed.
+    /// A request for truemirror's permissions on topics has failed.
     RightsUnknown,
-    /// A cluster refuses a request about a topic.
+    /// A cluster rejects a request about a topic.
     Refused(ClusterRefusal),
     /// The metadata of a topic has this error.
     TopicError(ErrorCode),
     /// The patterns match an internal topic.
     InternalTopic,
-    /// The name of a topic looks like that of a copy in a ring.
+    /// A topic's name suggests a replication cycle.
     CopyInRing,
     /// The source keeps a topic in tiered storage.
     TieredStorage,
@@ -39,24 +40,25 @@ pub(super) enum RowCause {
     Lowered(Arc<str>),
     /// The destination rejects this config at the end of a switch.
     NotRestored(Arc<str>),
-    /// The destination cannot have the partitions of a topic.
+    /// The destination cannot have the same partitions as the source topic.
     UnfitPartitions,
-    /// The mirror may not begin with a topic.
+    /// The mirror may not start mirroring a topic, for example because another mirror has it.
     Taken(TakenBy),
     /// The patterns do not select a mirrored topic.
     Unselected,
-    /// A topic exists at the destination before the mirror begins.
+    /// A topic already exists on the destination before it is mirrored.
     Existing(TopicFate),
-    /// A partition gets transactions faster than the destination fills their holes.
+    /// A partition receives transactions faster than the offsets of their markers can be filled on
+    /// the destination.
     FastTransactions,
-    /// `run` would fail a partition for `prefix_limit`.
+    /// `run` would fail a partition because it exceeds `prefix_limit`.
     PrefixLimit { remedy: String },
-    /// This host does not reach the listener of a process.
+    /// This host cannot reach the listener of a truemirror process.
     UnreachableListener,
 }
 
-/// The column "found" of a row, and the values behind its text. A plain text converts to an
-/// observation without a cause, whose row always stands alone.
+/// The "found" column of a row, with its cause and subject. A plain string converts to a value
+/// without a cause, whose row is never merged with others.
 #[derive(Clone, Debug)]
 pub(super) struct Observation {
     pub(super) text: String,
@@ -66,7 +68,7 @@ pub(super) struct Observation {
 }
 
 impl RowCause {
-    /// An observation of this cause at a broker or a process.
+    /// A finding with this cause, about a broker or a process.
     pub(super) fn observed(self, text: String) -> Observation {
         Observation {
             text,
@@ -75,7 +77,7 @@ impl RowCause {
         }
     }
 
-    /// An observation of this cause at a topic.
+    /// A finding with this cause, about a topic.
     pub(super) fn at_topic(self, topic: &str, text: String) -> Observation {
         Observation {
             subject: Some(topic.into()),

@@ -1,5 +1,6 @@
-//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must
-//! not check topics.
+//! The connectivity checks of `truemirror check` for one cluster: whether the bootstrap servers and
+//! all brokers are reachable, belong to the same cluster, and support the API versions that
+//! truemirror needs.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -185,7 +186,7 @@ async fn check_connections(
     Some(connected)
 }
 
-/// Connects to one address and returns the cluster id, if the broker gives it.
+/// Connects to one address and returns the cluster ID, if the broker reports one.
 async fn probe(
     server: &Address,
     secured: &Secured,
@@ -201,7 +202,7 @@ async fn probe(
     let dialed = secured.dial(server, options, &tasks, timeout).await;
     let outcome = match dialed {
         Ok(connection) => {
-            // An error here comes again, with a row of its own, when the metadata of all topics is
+            // An error here will recur, and get its own row, when the metadata of all topics is
             // read.
             let id = cluster_id_of(&connection, timeout).await.ok().flatten();
             connection.close();
@@ -324,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remedy_for_security_names_the_table_and_the_properties_file() {
+    fn security_remedies_mention_the_security_section_and_the_properties_file() {
         let address: Address = "a:1".parse().unwrap();
         for error in [
             ConnectError::NoHandshake {

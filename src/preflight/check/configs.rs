@@ -1,5 +1,10 @@
-//! Validates the configs of the mirrored topics with the functions of `run`: the overrides, the
-//! synced configs, and the final configs of a switch. Must not change a topic.
+//! The part of `truemirror check` that asks the destination, with validate-only requests, whether
+//! it accepts the configs of the mirrored topics. It uses the same code as `run`, for three sets of
+//! configs: the overrides that apply while a topic is mirrored, the configs synced from the source,
+//! and the *final* configs that a switch restores.
+//!
+//! A *concession* is something that a topic has to give up because the destination rejects it: a
+//! replica, a config or a batch size.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,17 +30,17 @@ use crate::survey::{MirrorClusters, Remedy};
 const CHECK: &str = "topic configs";
 const FINAL: &str = "final configs";
 
-/// By topic: a `max.message.bytes` below that of the source.
+/// The topics whose `max.message.bytes` is lower than on the source, with the lower value.
 pub(super) type BatchLimits = BTreeMap<Arc<str>, i64>;
 
-/// The destination's answers about one topic.
+/// The destination's validation results for one topic.
 #[derive(Default)]
 struct Answers {
     concessions: Vec<Concession>,
     /// The rejection of an override, without which the topic cannot be mirrored.
     rejected_override: Option<AdminError>,
     rejected_at_switch: Rejections,
-    /// Why a validation has no answer.
+    /// Why a validation could not be completed.
     error: Option<AdminError>,
 }
 
@@ -137,8 +142,8 @@ impl Validator<'_> {
         answers
     }
 
-    /// Kafka validates changes only for an existing topic. Until then, the closest question is
-    /// whether the destination would create the topic with its final configs.
+    /// Kafka validates config changes only for an existing topic. For a new one, the closest test
+    /// is whether the destination would create it with its final configs.
     async fn final_configs_of_new(
         &self,
         name: &Arc<str>,
@@ -148,7 +153,7 @@ impl Validator<'_> {
         let mut configs = creation.configs.clone();
         for (key, value) in restoration.changes() {
             match value {
-                // The creation has found the cap already.
+                // Validating the creation has already found the limit.
                 _ if &*key == MAX_MESSAGE_BYTES => None,
                 Some(value) => configs.insert(key, value),
                 None => configs.remove(&key),
@@ -183,7 +188,8 @@ impl Validator<'_> {
         Ok(rejections.collect())
     }
 
-    /// Validates the synced and the final configs of all existing copies.
+    /// Validates the synced and the final configs of all topics that already exist on the
+    /// destination.
     async fn existing_topics(
         &self,
         planned: &MirrorTopics,

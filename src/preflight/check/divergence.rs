@@ -1,5 +1,6 @@
-//! Checks the rights and settings that `on_divergence` needs once an existing topic differs from
-//! its source. Must not compare logs.
+//! The part of `truemirror check` that verifies that a diverged topic could be repaired as
+//! `on_divergence` specifies. This needs permissions and broker settings to recreate the topic, and
+//! to save its records to a rescue topic first. The logs themselves are not compared here.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(super) async fn check(
     report: &mut CheckReport,
 ) {
     let policy = &clusters.mirror.policy;
-    // The rows of the destination say why no broker responds.
+    // The destination's connectivity checks already report why no broker responds.
     let Ok(connection) = clusters.destination.controller().await else {
         return;
     };
@@ -37,7 +38,7 @@ pub(super) async fn check(
     }
 }
 
-/// Another row says if the brokers do not show their configs.
+/// Fails if topic deletion is disabled. Unreadable broker configs are reported by another check.
 async fn check_deletion(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
     let settings = broker_settings(&clusters.destination.cluster)
         .await
@@ -125,7 +126,7 @@ async fn topics_without_rights(
 
     let mut lacking = Vec::new();
     for (name, bits) in rights.unwrap_or_default() {
-        // Create on the cluster is enough, and the operations of a topic do not show it.
+        // Create on the cluster is also enough, but a topic's authorized operations do not show it.
         let lacks = !missing(bits, operations).is_empty()
             || (!missing(bits, &[CREATE]).is_empty()
                 && may_create(connection, &name, timeout).await == Ok(false));

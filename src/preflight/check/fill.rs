@@ -1,5 +1,9 @@
-//! The rows about offsets without records: their time and disk space, and prefixes above the limit.
-//! Must not estimate: `survey::cost` does.
+//! The part of `truemirror check` that reports the time and disk space needed to *fill* offsets
+//! that have no record, so that the destination's offsets match the source's. These are the offsets
+//! below the source's log start offset (the *prefix*) and *holes*, such as those left by
+//! compaction.
+//!
+//! A prefix above `prefix_limit` fails the check. `survey::cost` computes the estimates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use crate::survey::MirrorClusters;
 use crate::survey::cost::estimate;
 use crate::survey::topics::{MirrorTopics, to_be_copied};
 
-/// `deleted` has the topics that `run` deletes and copies again.
+/// `deleted` holds the topics that `run` would delete and mirror again.
 pub(super) async fn check(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,

@@ -1,5 +1,8 @@
-//! Checks that the processes can share their work through the consumer group. Must not join the
-//! group, nor send FindCoordinator, which makes brokers create `__consumer_offsets`.
+//! The part of `truemirror check` that covers the consumer group through which truemirror's own
+//! processes share their work: its permissions, its current members and its session timeout.
+//!
+//! It neither joins the group nor sends FindCoordinator, which would make the brokers create
+//! `__consumer_offsets`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -101,8 +104,8 @@ fn check_described(
     loopback(group, report);
 }
 
-/// Warns if members run on several hosts and some of them advertise a loopback address: there, the
-/// other hosts reach themselves.
+/// Warns if members run on several hosts and some advertise a loopback address, which the other
+/// hosts cannot use.
 fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
     const CHECK: &str = "listener.advertised";
     let hosts: BTreeSet<&str> = group
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_others_and_a_missing_right_are_failures() {
+    fn a_group_used_by_another_application_or_without_read_permission_fails() {
         let group = |protocol: &'static str, members: usize, operations: i32| {
             DescribedGroup::default()
                 .with_protocol_type("consumer".into())

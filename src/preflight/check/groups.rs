@@ -1,6 +1,9 @@
-//! Checks that truemirror can sync the offsets and configs of groups: it sees them at the source
-//! and may change them at the destination. Must not commit, nor send FindCoordinator, which makes
-//! brokers create `__consumer_offsets`.
+//! The part of `truemirror check` that verifies that the offsets and configs of consumer groups can
+//! be synced: truemirror must be able to see the groups on the source and to change them on the
+//! destination.
+//!
+//! It neither commits offsets nor sends FindCoordinator, which would make the brokers create
+//! `__consumer_offsets`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +31,7 @@ use crate::survey::{Connected, MirrorClusters, Remedy};
 const CHECK: &str = "groups";
 const CONFIGS: &str = "group configs";
 
-/// Checks the rights of this many groups: the other groups usually have the same rights.
+/// Permissions are checked for only this many groups. The rest usually have the same ones.
 const CHECKED_GROUPS: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
@@ -67,7 +70,7 @@ async fn matching_groups(clusters: &MirrorClusters<'_>, report: &mut CheckReport
                     }
                 }
             }
-            // Usually temporary: a coordinator moves or loads.
+            // Usually temporary, while a coordinator is moving or loading.
             Err(error) => {
                 let found = format!("broker {broker} of {}: {}", source.name(), chain(&error));
                 report.warn(
@@ -82,8 +85,8 @@ async fn matching_groups(clusters: &MirrorClusters<'_>, report: &mut CheckReport
     groups.into_iter().collect()
 }
 
-/// Checks the rights for the configs of groups. They are optional: records and offsets are copied
-/// without them.
+/// Checks the permissions for group configs. They are optional, since records and offsets are
+/// synced without them.
 async fn configs(
     clusters: &MirrorClusters<'_>,
     report: &mut CheckReport,
@@ -154,7 +157,7 @@ async fn configs(
     Ok(())
 }
 
-/// The first groups whose configs fit.
+/// The first groups whose configs satisfy `fits`.
 fn groups_with(
     configs: &GroupConfigs,
     fits: impl Fn(&Result<Values, Refusal>) -> bool,

@@ -1,4 +1,6 @@
-//! Says what `mirror.topics.start` would leave out of new copies. Must not record a start.
+//! The part of `truemirror check` that covers `mirror.topics.start`, which lets new topics be
+//! mirrored from a later offset than the earliest. It reports how many offsets would be skipped,
+//! and warns if compacted topics would be missing keys. The start offsets are not saved.
 
 use std::sync::Arc;
 
@@ -16,7 +18,8 @@ use crate::check::report::some;
 use crate::survey::MirrorClusters;
 use crate::survey::topics::configs;
 
-/// Comes before all other reads of the source's logs, because it lets them begin at these offsets.
+/// Must run before any other check reads the source's logs, because it makes those reads begin at
+/// the start offsets.
 pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &mut CheckReport) {
     let source = clusters.source;
     let label = clusters.mirror.name.as_str();
@@ -65,7 +68,7 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &
         ),
     );
 
-    // A topic that is copied whole keeps all keys.
+    // A topic that is mirrored in full keeps all its keys.
     let mut late_names = names;
     late_names.retain(|name| {
         let offsets = planned.get(name);

@@ -1,5 +1,6 @@
-//! Warns of texts in the configuration that truemirror takes literally: `${NAME}`, and commas in
-//! one entry of a list. Must not read files.
+//! The part of `truemirror check` that warns about configuration values that are taken literally
+//! but were probably not meant that way: `${NAME}`, which is not expanded, and commas within a
+//! single list entry. It reads no files.
 
 use std::path::Path;
 
@@ -69,14 +70,14 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
     }
 }
 
-/// Adds the rows of one mirror, or of the other tables.
+/// Adds the rows for one mirror, or for the other sections.
 struct Rows<'a> {
     side: &'a str,
     report: &'a mut CheckReport,
 }
 
 impl Rows<'_> {
-    /// The row does not show the value: a secret can stand there by mistake.
+    /// The row does not show the value, which might be a misplaced secret.
     fn text(&mut self, table: &str, key: &str, value: &str) {
         if let Some(remedy) = variable_remedy(key, value) {
             let found =
@@ -179,7 +180,7 @@ impl Rows<'_> {
                     self.text(table, key, value.as_deref().unwrap_or_default());
                 }
             }
-            // A shell replaces the variables behind its -c.
+            // A shell does expand the variables after its `-c`.
             TokenOrigin::Command(words) => {
                 for word in words.iter().take_while(|word| *word != "-c") {
                     self.text(table, "oauth_token_command", word);
@@ -227,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_and_commas_get_a_warning_with_their_key() {
+    fn variables_and_commas_get_a_warning_that_names_the_setting() {
         let text = r#"
 [destination]
 bootstrap_servers = "d:9092"
@@ -261,7 +262,7 @@ groups.include = "a,b"
     }
 
     #[test]
-    fn a_variable_in_a_principal_a_scope_or_an_audience_is_reported_under_its_own_key() {
+    fn variables_in_a_principal_scope_or_audience_are_reported_by_setting() {
         let text = r#"
 [destination]
 bootstrap_servers = "d:9092"

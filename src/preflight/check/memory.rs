@@ -1,4 +1,5 @@
-//! Says how much memory a process needs. Must not know the rule: [`container_bytes`] does.
+//! The part of `truemirror check` that recommends how much memory to give each process, from
+//! `limits.memory` and the number of mirrored partitions. The formula is in [`container_bytes`].
 
 use truemirror_config::Config;
 use truemirror_coordinator::TopicSelector;

@@ -1,5 +1,6 @@
-//! Compares the table of permissions with what the brokers allow on the topics and groups that
-//! exist. Must not decide which operations are needed: `grants::table` does.
+//! The part of `truemirror check` that finds missing permissions on the actual topics, groups and
+//! clusters. It compares the authorized operations that the brokers report with the required ones,
+//! which `grants::table` defines.
 
 use std::collections::BTreeMap;
 use std::slice::from_ref;
@@ -23,12 +24,13 @@ struct Requirement<'r> {
     kind: Kind,
     names: &'r [Arc<str>],
     operations: Vec<Operation>,
-    /// Without only these operations, mirroring still works.
+    /// Mirroring still works if only these operations are missing.
     optional: &'r [Operation],
 }
 
 impl<'r> Requirement<'r> {
-    /// The operations that every mirror needs. The validation of a creation tests Create.
+    /// The operations that every mirror needs, except Create, which is tested by validating the
+    /// topic's creation.
     fn new(
         check: &'static str,
         cluster: &'r Connected,
@@ -222,14 +224,15 @@ impl CopyUse {
     fn shows_need_for(self, operation: Operation) -> bool {
         match operation {
             ALTER => self.grows,
-            // Behind a write fence a broker shows no Write, whatever is granted.
+            // While a write fence (a Deny ACL) is in place, brokers never report Write, whatever is
+            // granted.
             WRITE => !self.is_fenced,
             _ => true,
         }
     }
 }
 
-/// The operations on a cluster that are missing for some work.
+/// The cluster operations that a feature needs and truemirror lacks.
 pub(super) struct MissingOnCluster {
     /// Their names, for a sentence.
     pub(super) operations: String,

@@ -1,5 +1,7 @@
-//! `truemirror check`: tests a configuration and prints findings and remedies. Must not change a
-//! cluster, nor need the daemon.
+//! `truemirror check`: tests a configuration against its clusters and reports each problem with a
+//! remedy. It changes nothing on the clusters and needs no running daemon.
+//!
+//! This file runs the checks in order. Each submodule adds rows (OK, WARN or FAIL) to the report.
 
 mod account;
 mod acls_and_quotas;
@@ -68,11 +70,11 @@ use super::survey::{self, Connected, MirrorClusters, Remedy};
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
 
-/// The configuration of this site, and with the file of a pair that of the other site.
+/// The configuration of this site and, for a pair, that of the other site.
 pub struct Sites {
     pub own: Config,
     pub other: Option<Config>,
-    /// `None` if the configuration is from no file.
+    /// `None` if the configuration did not come from a file.
     pub file: Option<PathBuf>,
 }
 
@@ -85,14 +87,16 @@ impl Sites {
         })
     }
 
-    /// The start of a command with this configuration; `None` if it is from no file.
+    /// The start of a command line that uses this configuration; `None` if it did not come from a
+    /// file.
     fn command(&self, name: &str) -> Option<String> {
         Some(command_with_file(name, self.file.as_deref()?))
     }
 }
 
-/// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
-/// A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
+/// Checks everything that the daemon needs, and generates a script for each cluster where a
+/// permission is missing. An unreachable cluster costs at most a few times `connect_timeout` and
+/// `request_timeout`.
 #[boxed]
 pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let config = &sites.own;
@@ -103,7 +107,8 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
         mut reached,
         mut is_new,
     } = Box::pin(check_clusters(config, WhichSite::Own, &mut report)).await;
-    // A pair has two clusters. If one of them is silent, the other site would repeat its rows.
+    // Both sites of a pair use the same two clusters. If one is unreachable, checking the other
+    // site would only repeat the same errors.
     if reached.len() > 1
         && let Some(other) = &sites.other
     {
@@ -177,8 +182,8 @@ async fn check_clusters<'c>(
         }
     }
 
-    // If two mirrors begin with the same topic, the first name gets it. So the mirrors are checked
-    // in the order of their names, while their rows keep the order of the file.
+    // If two mirrors select the same new topic, the one whose name sorts first gets it. So mirrors
+    // are checked in name order, while their rows keep the order of the configuration file.
     let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
     mirrors.sort_by_key(|&(_, mirror)| &mirror.name);
     let mut taken = BTreeMap::new();
@@ -213,7 +218,8 @@ async fn check_clusters<'c>(
     CheckedSite { reached, is_new }
 }
 
-/// Checks what all mirrors need of the destination, and returns its states if they can be read.
+/// Checks what all mirrors need from the destination, and returns the contents of its state topic
+/// if they can be read.
 async fn check_destination(
     config: &Config,
     site: WhichSite,
@@ -241,8 +247,8 @@ struct CheckedMirror {
     partitions: usize,
 }
 
-/// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the earlier
-/// mirrors that would begin with them.
+/// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the previously
+/// checked mirrors that would mirror them.
 async fn check_mirror(
     config: &Config,
     mirror: &Mirror,
@@ -316,7 +322,7 @@ async fn check_copy(
     };
     Box::pin(readiness::check(clusters, pairing, &measured, report)).await;
 
-    // With the wrong source, the mirror copies nothing, so its logs need no look.
+    // With the wrong source cluster, nothing is mirrored, so the logs need not be examined.
     if plan::wrong_source_row(clusters).is_none() {
         let existing = plan::existing::plan(clusters, &planned).await;
         existing_topics(&existing, report);
@@ -335,7 +341,7 @@ async fn check_copy(
     }
 }
 
-/// Topics that already exist at the destination: `run` may refuse or delete them.
+/// Reports topics that already exist on the destination, which `run` may reject or delete.
 fn existing_topics(existing: &Existing, report: &mut CheckReport) {
     for row in &existing.rows {
         let what = row.what;

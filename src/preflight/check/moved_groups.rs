@@ -1,4 +1,5 @@
-//! The rows about groups from which a repair would take a commit. Must not find them: `plan` does.
+//! The part of `truemirror check` that warns about consumer groups whose committed offsets would be
+//! reset when a diverged topic is repaired (truncated or recreated). `plan` finds these groups.
 
 use truemirror_domain::names::abridged;
 use truemirror_kafka::cluster::tools::in_prose;
@@ -9,7 +10,7 @@ use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "groups of a repair";
 
-/// The most groups in the row. `plan` has a row for each.
+/// The maximum number of groups named in the row. `plan` lists all of them.
 const SHOWN_GROUPS: usize = 20;
 
 pub(super) fn check(clusters: &MirrorClusters<'_>, moved: &MovedGroups, report: &mut CheckReport) {

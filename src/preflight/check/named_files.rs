@@ -1,4 +1,5 @@
-//! Lists the security tables of a configuration, and the files that it names. Must not judge them.
+//! Lists the security sections of a configuration and the files that it refers to, such as
+//! certificates and secrets, so that `truemirror check` can test them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -45,7 +46,8 @@ pub(super) fn clients(config: &Config) -> Vec<Client<'_>> {
     clients
 }
 
-/// `file` itself, the files in its keys, and the files that its properties files name.
+/// `file` itself, the files that its settings refer to, and those that its properties files refer
+/// to.
 pub(super) fn named_files(config: &Config, file: &Path) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::from_iter(std::path::absolute(file));
 
@@ -57,7 +59,7 @@ pub(super) fn named_files(config: &Config, file: &Path) -> BTreeSet<PathBuf> {
     files
 }
 
-/// The files in the keys with this `ending`.
+/// The files referred to by settings whose names end in `ending`.
 pub(super) fn files_in_keys(config: &Config, file: &Path, ending: &str) -> BTreeSet<PathBuf> {
     let Ok((_, tables)) = Config::load_tables(file, config.site.as_deref()) else {
         return BTreeSet::new();

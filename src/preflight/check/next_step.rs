@@ -1,4 +1,5 @@
-//! The last lines of `check` before the first start. Must not judge a row.
+//! The closing lines of `truemirror check` when truemirror has never run. They tell the operator
+//! what to do next: fix the failures, or start the daemon.
 
 use std::env;
 use std::path::Path;
@@ -21,7 +22,7 @@ pub(super) fn command_with_file(name: &str, file: &Path) -> String {
     )
 }
 
-/// `None` if the configuration is from no file, so that no command can name it.
+/// `None` if the configuration did not come from a file, since no command could refer to it.
 pub(super) fn text(sites: &Sites, report: &CheckReport) -> Option<String> {
     if report.has(CheckResult::Fail) {
         let check = sites.command("check")?;

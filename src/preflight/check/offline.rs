@@ -1,5 +1,5 @@
-//! `truemirror check --offline`: tests the configuration and the files that it names.
-//! Must not use the network, nor open a port: a running process has them.
+//! `truemirror check --offline`: validates the configuration and the files that it refers to. It
+//! uses no network and binds no ports, since a running process may hold them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::survey::Remedy;
 
 const REMEDY: &str = "correct this section, or the file or variable that it refers to";
 
-/// `file` is where the configurations of the `sites` are from.
+/// `file` is the file from which `sites` were loaded.
 pub fn check_offline(sites: &[Config], file: &Path) -> Findings {
     let mut report = CheckReport::default();
     for config in sites {
@@ -57,7 +57,7 @@ fn check_site(config: &Config, file: &Path, report: &mut CheckReport) {
     }
 }
 
-/// The rows that `check` has with and without `--offline`.
+/// The checks that run both with and without `--offline`.
 pub(super) fn check_process(config: &Config, file: Option<&Path>, report: &mut CheckReport) {
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));

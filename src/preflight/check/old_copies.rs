@@ -1,5 +1,6 @@
-//! Warns if a pair would copy the renamed copies of MirrorMaker 2 back to the cluster of their
-//! originals. Must not leave them out: only their names suggest what they are.
+//! The part of `truemirror check` that warns if a pair would mirror MirrorMaker 2's prefixed
+//! topics, such as `east.orders`, back to the cluster that holds the originals. They are not
+//! excluded automatically, because their names are the only evidence.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Checks the files that secure the ports of this process. Must not open a port.
+//! The part of `truemirror check` that loads the certificates, users file and token that secure
+//! this process's listener and HTTP endpoint. It binds no ports.
 
 use std::sync::Arc;
 

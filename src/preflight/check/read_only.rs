@@ -1,6 +1,8 @@
-//! Checks that truemirror can deny Write to mirrored topics, if `read_only = "acl"`. Must not
-//! create an ACL. Without a test ACL this check can prove that our principal is not a super user,
-//! but not that it is a super user.
+//! The part of `truemirror check` that covers `read_only = "acl"`, where a Deny ACL keeps producers
+//! from writing to the mirrored topics. truemirror must be a superuser to write despite that ACL.
+//!
+//! The check creates no test ACL, so it can prove that the principal is not a superuser, but not
+//! that it is one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +20,8 @@ use crate::survey::MirrorClusters;
 
 const CHECK: &str = "read_only";
 
-/// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would
-/// lock out.
+/// Checks the authorizer, the permission to change ACLs, truemirror's principal, and whether the
+/// ACL would lock out consumers.
 pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
     let mirror = clusters.mirror;
     let destination = clusters.destination;
@@ -64,7 +66,7 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckRepor
     }
 }
 
-/// False if a broker proves that our principal is not a super user.
+/// False if a broker proves that truemirror's principal is not a superuser.
 async fn may_be_super_user(clusters: &MirrorClusters<'_>, report: &mut CheckReport) -> bool {
     let mirror = clusters.mirror;
     let destination = clusters.destination;

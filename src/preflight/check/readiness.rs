@@ -1,5 +1,6 @@
-//! The rows of the verdict on readiness, of the pair, and of the listeners of running processes.
-//! Must not judge: `readiness` does.
+//! The part of `truemirror check` that includes the findings of the readiness report, which
+//! `truemirror status` also shows and `readiness` computes. It also reports the state of a pair,
+//! and whether the listeners of running processes are reachable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +69,7 @@ pub(super) async fn check(
     let verdicts = inspector.inspect(Depth::Findings, TIMEOUT, measured).await;
 
     for verdict in verdicts {
-        // With one file, the other direction gets its own rows.
+        // If one configuration file covers both sites, the other direction is checked separately.
         if is_one_file && !verdict.is_local {
             continue;
         }
@@ -109,8 +110,8 @@ pub(super) async fn check(
     }
 }
 
-/// The result of the row for a finding; `None` if it gets no row. A mirror `is_new` if the state
-/// topic does not know it yet.
+/// The result of the row for a finding; `None` if it gets no row. `is_new` means that the mirror is
+/// not in the state topic yet.
 fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<CheckResult> {
     match finding.rules().in_check {
         InCheck::NoRow => None,
@@ -127,10 +128,10 @@ fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<CheckRes
     }
 }
 
-/// Warns of each process whose listener this host does not reach.
+/// Warns about each process whose listener this host cannot reach.
 async fn check_listeners(mirror: &str, processes: &[Process], report: &mut CheckReport) {
     let reached = join_all(processes.iter().map(is_reachable)).await;
-    // A host outside the site reaches no listener.
+    // If none is reachable, this host is probably just outside the site.
     if !reached.contains(&true) {
         return;
     }

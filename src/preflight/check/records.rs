@@ -1,6 +1,9 @@
-//! Checks that the destination can take all records of the topics: control records for their holes,
-//! and their largest batches. Reads records only if the destination has such a restriction. Must
-//! not write to a log.
+//! The part of `truemirror check` that verifies that the destination can accept every record of the
+//! topics. truemirror must be allowed to write control records (transaction markers), with which it
+//! fills offsets that have no record, and the largest batches must fit.
+//!
+//! The source's records are read only if the destination has such a restriction. Nothing is
+//! written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,13 +28,13 @@ const BATCH_SIZE: &str = "batch size";
 
 const AFTER_INITIAL_SYNC: &str = "check again after the initial sync, which reads all records";
 
-/// The effect of a missing right to write control records.
+/// What happens without the permission to write control records.
 const WITHOUT: &str = "a partition becomes FAILED at its first transaction, compacted offset or \
                        gap, and a failover that must fence late appends waits for \
                        group.session_timeout instead and logs fenced=false";
 
-/// Checks the right to write control records, which fill offsets without records and fence late
-/// appends at a stop.
+/// Checks the permission to write control records, which fill offsets without records and fence
+/// late appends when mirroring stops.
 pub(super) async fn markers(config: &Config, destination: &Connected, report: &mut CheckReport) {
     match access(config, destination).await {
         Ok(MarkerAccess::Allowed) => {
@@ -72,7 +75,7 @@ fn grant(destination: &Connected) -> Remedy {
     )
 }
 
-/// `deleted` has the topics that `run` deletes and copies again.
+/// `deleted` holds the topics that `run` would delete and mirror again.
 pub(super) async fn check(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
@@ -94,7 +97,8 @@ async fn check_holes(
 ) {
     let destination = clusters.destination;
 
-    // The grant has no grantee, so that the default output does not fold these topics away.
+    // The remedy names no grantee, so that the default output does not merge this row into the
+    // general entry on permissions and hide these topics.
     let allow = match access(clusters.config, destination).await {
         Ok(MarkerAccess::Allowed) | Err(_) => return,
         Ok(MarkerAccess::Denied) => format!("{}; or ", grant(destination).text),

@@ -1,4 +1,5 @@
-//! Collects the rows of `check`. Must not send requests, nor print.
+//! The report of `truemirror check`: one row per check, with its result (OK, WARN or FAIL), what
+//! was found and the remedy. This file only collects the rows; `table` and `short` print them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ impl fmt::Display for CheckResult {
     }
 }
 
-/// The result of one check, with the values by which the default output folds rows.
+/// The result of one check, with the values that the default output uses to merge similar rows.
 #[derive(Clone, Debug)]
 pub(super) struct Row {
     /// Name of the check.
@@ -46,7 +47,7 @@ pub(super) struct Row {
     pub(super) place: Option<String>,
     pub(super) result: CheckResult,
     pub(super) found: String,
-    /// `None` if the row is never folded with other rows.
+    /// `None` if the row is never merged with other rows.
     pub(super) cause: Option<RowCause>,
     /// The topic or server that `found` is about.
     pub(super) subject: Option<Arc<str>>,
@@ -54,9 +55,9 @@ pub(super) struct Row {
     pub(super) what_to_do: String,
     /// `found` names the remedy, and `what_to_do` only points to it.
     pub(super) is_remedy_in_found: bool,
-    /// Who gets a right, if the remedy grants one.
+    /// The principal and cluster, if the remedy grants a permission.
     pub(super) grantee: Option<Grantee>,
-    /// The end of `what_to_do` that is no grant.
+    /// The last part of `what_to_do`, which offers an alternative to the grant.
     pub(super) alternative: Option<&'static str>,
 }
 
@@ -101,7 +102,7 @@ impl CheckReport {
         self.push(check, label, CheckResult::Fail, found.into(), remedy.into());
     }
 
-    /// Adds a FAIL row for a request that a cluster refused.
+    /// Adds a FAIL row for a request that a cluster rejected.
     pub(super) fn refused(
         &mut self,
         check: &str,
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lists_are_cut() {
+    fn long_lists_are_abridged() {
         let names: Vec<String> = (0..7).map(|number| number.to_string()).collect();
         assert_eq!(some(&names), "0, 1, 2, 3, 4 and 2 more");
         assert_eq!(some(&names[..5]), "0, 1, 2, 3, 4");

@@ -1,4 +1,6 @@
-//! Names the files that root can read, but the service cannot. Must not change a file.
+//! When `truemirror check` runs as root, it can read files that the truemirror service cannot. This
+//! check tests the configuration's files as the service's user, and against the sandbox of the
+//! systemd unit. It changes no files.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -95,12 +97,12 @@ struct Service {
     directory: PathBuf,
     /// The directory belongs to the user of the unit. Another owner may be a person.
     is_certain: bool,
-    /// The file is that of the systemd unit.
+    /// The configuration file is the one that the systemd unit uses.
     is_unit: bool,
 }
 
 impl Service {
-    /// `None` if nothing points to another user than root.
+    /// `None` if nothing suggests that the service runs as a user other than root.
     fn of(file: &Path) -> Option<Self> {
         let file = std::path::absolute(file).ok()?;
         let directory = file.parent()?;
@@ -110,7 +112,7 @@ impl Service {
 
         let account = match owner.uid() {
             ROOT if !is_unit => return None,
-            // Without an entry, `DynamicUser=` makes a user who owns no file.
+            // Without a passwd entry, `DynamicUser=` creates a user that owns no files.
             ROOT => Account::find(|account| account.name == UNIT_USER).unwrap_or_else(|| Account {
                 name: UNIT_USER.to_owned(),
                 uid: NOBODY,
@@ -152,7 +154,8 @@ fn refusals(config: &Config, file: &Path, files: &[PathBuf]) -> Vec<String> {
         return refusals;
     }
 
-    // A placeholder in a properties file can name a further file, which only the loading reads.
+    // A placeholder in a properties file can refer to yet another file, which is read only when the
+    // configuration is loaded.
     let errors = Config::load(file, config.site.as_deref()).err();
     let faults = errors.into_iter().flat_map(|errors| errors.faults);
     faults
@@ -160,7 +163,7 @@ fn refusals(config: &Config, file: &Path, files: &[PathBuf]) -> Vec<String> {
         .collect()
 }
 
-/// Why the unit does not find `path`, whoever owns it.
+/// Why the systemd unit cannot see `path`, regardless of its owner.
 fn hidden_from_unit(path: &Path) -> Option<String> {
     let shown = path.display();
     if path.is_relative() {

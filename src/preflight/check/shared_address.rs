@@ -1,5 +1,6 @@
-//! Checks the requirements for clients that follow a move through one bootstrap address. Must not
-//! change a cluster.
+//! The part of `truemirror check` that covers `shared_address`, where clients use a single
+//! bootstrap address for both clusters and follow a switch or failover without a restart. It checks
+//! the settings, ACL support, permissions and replicas that this needs, and changes nothing.
 
 use std::sync::Arc;
 
@@ -117,7 +118,7 @@ async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
     gaps
 }
 
-/// An election needs a second replica.
+/// Leader epochs are raised through leader elections, which need a second replica.
 fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<Gap> {
     let destination = clusters.destination;
     let factor_of = |name: &Arc<str>, plan: &TopicPlan| match plan {

@@ -1,4 +1,5 @@
-//! The default output of `check`: no passed checks, and each cause once. Must not change a result.
+//! The default, concise output of `truemirror check`. It omits the checks that passed, and merges
+//! all rows with the same cause into one entry with one remedy.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +57,7 @@ pub(super) fn problems_text(rows: Vec<&Row>) -> String {
 struct Entry<'r> {
     result: CheckResult,
     title: &'r str,
-    /// The clusters, directions or mirrors that have the cause.
+    /// The affected clusters, directions or mirrors.
     places: Vec<&'r str>,
     lines: Vec<String>,
 }
@@ -87,7 +88,7 @@ impl<'r> Entry<'r> {
         }
     }
 
-    /// One entry for all rows that `script` would mend.
+    /// One entry for all rows that running `script` would fix.
     fn of_rights(script: &'r Script, rows: &[&Row]) -> Self {
         let has_failed = rows.iter().any(|row| row.result == CheckResult::Fail);
         let user = script.principal.as_deref().unwrap_or("truemirror");
@@ -151,7 +152,8 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
         }
     }
 
-    // Both directions of a pair meet the same faults of a cluster and of the file.
+    // Both directions of a pair run into the same problems with a cluster or the configuration
+    // file.
     let mut entries: Vec<Entry<'_>> = Vec::new();
     for (first, others) in causes {
         let entry = Entry::of_cause(first, &others);
@@ -186,7 +188,7 @@ mod tests {
     use crate::survey::Remedy;
 
     #[test]
-    fn a_cause_of_many_topics_stands_once() {
+    fn topics_with_the_same_cause_are_reported_together() {
         let mut report = CheckReport::default();
         let topics = ["a", "b", "c"];
         for name in topics {
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_that_both_directions_meet_stands_once() {
+    fn a_problem_that_affects_both_directions_is_reported_once() {
         let mut rows = CheckReport::default();
         rows.fail("source brokers", "eu-to-us", "broker 2 is down", "start it");
         rows.fail("destination brokers", "eu", "broker 2 is down", "start it");

@@ -1,4 +1,6 @@
-//! Checks the state topic. Must not create or change anything: a creation is only validated.
+//! The part of `truemirror check` that covers the state topic, the internal topic in which
+//! truemirror stores its state. An existing topic must be writable and correctly configured. For a
+//! missing one, the creation is only validated.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ pub(super) async fn topic(
 ) {
     let name: Arc<str> = state.topic.as_str().into();
     match Unwritable::find(&destination.cluster, &name, destination.time_limit).await {
-        // The rows below name all missing rights.
+        // The rows below name all missing permissions.
         Ok(None | Some(Unwritable::Denied)) => {}
         Ok(Some(cause)) => {
             return report.fail(
@@ -92,7 +94,7 @@ async fn existing(
     report: &mut CheckReport,
 ) {
     let name = &state.topic;
-    // Without the right to read configs, the row about permissions reports it.
+    // A missing permission to read the configs is reported by the permissions check.
     let (errors, configs) = errors(state, partitions, destination).await;
     if errors.is_empty() {
         let policy = configs.get("cleanup.policy");

@@ -1,4 +1,4 @@
-//! The result of `check` as a table and as JSON. Must not change a result.
+//! Renders the full result of `truemirror check`, as a table or as JSON.
 
 use std::fmt;
 
@@ -78,7 +78,7 @@ impl fmt::Display for Table {
     }
 }
 
-/// The report, and the scripts that grant missing rights.
+/// The report, and the scripts that grant missing permissions.
 #[derive(Clone, Debug, Serialize)]
 pub struct Findings {
     /// The table.
@@ -89,13 +89,13 @@ pub struct Findings {
     /// The rows of the table with their causes, for the default output.
     #[serde(skip)]
     pub(super) rows: Vec<Row>,
-    /// The end of the default output before the first start.
+    /// The closing lines of the default output, if truemirror has never run.
     #[serde(skip)]
     pub(super) next_step: Option<String>,
 }
 
 impl fmt::Display for Findings {
-    /// The scripts stand below the table, because a table breaks their lines.
+    /// The scripts are printed below the table, because a table would wrap their lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.report, self.scripts_text())
     }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_fail_is_a_failed_check_and_everything_is_in_the_table() {
+    fn one_failed_row_fails_the_check_and_the_table_shows_all_rows() {
         let mut report = CheckReport::default();
         report.ok("versions", "destination", "good");
         report.warn("topics", "m", "compacted", "exclude it");

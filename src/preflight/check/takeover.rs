@@ -1,5 +1,6 @@
-//! Checks `[destination.takeover]`: whether truemirror could join the brokers. Must not register a
-//! broker.
+//! The part of `truemirror check` that covers `[destination.takeover]`. In a takeover, truemirror
+//! briefly joins the destination cluster as a broker to skip offsets or truncate a log. This tests
+//! whether it could join, without registering a broker.
 
 use truemirror_config::Destination;
 use truemirror_takeover::Takeover;

@@ -1,4 +1,7 @@
-//! Says whether the copies of tiered topics are tiered, and what that costs. Must not change a topic.
+//! The part of `truemirror check` that covers tiered storage. It warns if a topic is tiered on the
+//! source but not on the destination, which then needs more disk. It also reports topics that are
+//! tiered on the destination, where a takeover (truemirror acting as a broker) can neither skip
+//! offsets nor truncate uploaded records.
 
 use truemirror_domain::topics::tiering::{TIERING_PATTERNS, is_tiered};
 use truemirror_kafka::admin::tiering::TieredStorage;

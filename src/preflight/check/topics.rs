@@ -1,5 +1,6 @@
-//! Checks the topics of one mirror on both clusters. Must not create or change anything: a creation
-//! is only validated.
+//! The part of `truemirror check` that covers a mirror's topics: which ones its patterns select,
+//! the permissions on them, and whether the destination would create them with enough replicas.
+//! Creations are only validated, and nothing is changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub(super) async fn check(
     missing_permissions::topics(clusters, &names, planned, report).await;
     super::tiering::check(clusters, planned, report).await;
 
-    // The row about the replication factor stands for all topics that cannot be created.
+    // The row about the replication factor already covers the topics that cannot be created.
     let lacks_brokers = lacks_brokers(mirror, destination);
     let planned = planned.iter().filter(|(name, topic)| {
         let has_row = lacks_brokers && matches!(topic.plan, TopicPlan::Uncreatable(_));
@@ -69,7 +70,7 @@ fn planned_topics<'t>(
     let mut compacted = Vec::new();
     let mut creatable = 0_usize;
     let mut refused = 0_usize;
-    // A silent cluster has the same reason for all topics, which share a row.
+    // An unreachable cluster gives the same reason for all topics, so they share a row.
     let mut unknown: BTreeMap<&SurveyError, Vec<&Arc<str>>> = BTreeMap::new();
 
     for (name, topic) in topics {
@@ -127,7 +128,8 @@ fn planned_topics<'t>(
     }
 }
 
-/// Topics that a cluster refuses with the same error code have one cause, if the code tells it.
+/// Topics that a cluster rejects with the same error code share a cause, if the code is specific
+/// enough.
 fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> Observation {
     let refusal = error.refusal.filter(|refusal| refusal.tells_cause());
     Observation {
@@ -156,7 +158,8 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
     Remedy::with_grant(tools, text)
 }
 
-/// Adds a row for each pattern without a match, and for each topic that a ring leaves out.
+/// Adds a row for each pattern without a match, and for each topic that is skipped to avoid a
+/// replication cycle.
 fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
     let mirror = clusters.mirror;
     let source = &clusters.source.listing;
@@ -275,13 +278,15 @@ fn matching_topics(
     matched
 }
 
-/// The destination then refuses each topic for this one cause.
+/// True if the destination has fewer brokers than the replication factor, and so rejects every
+/// topic.
 fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
     usize::try_from(mirror.topics.replication_factor)
         .is_ok_and(|factor| factor > destination.listing.brokers.len())
 }
 
-/// Judges the topics that `run` would create. The verdict has a note about the existing copies.
+/// Checks the replication factor of the topics that `run` would create. The readiness report covers
+/// those that already exist.
 fn check_replication(
     mirror: &Mirror,
     destination: &Connected,

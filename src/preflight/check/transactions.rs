@@ -1,5 +1,7 @@
-//! Samples the transactions that each partition gets now, and compares them with the round trip to
-//! the destination. Must not write.
+//! The part of `truemirror check` that warns about partitions with too many transactions per second
+//! to be mirrored in time. Each transaction marker leaves a *hole*, an offset without a visible
+//! record, and filling a hole costs round trips to the destination. This samples the current
+//! transaction rate and compares it with the round-trip time. It writes nothing.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -19,15 +21,15 @@ use super::report::CheckReport;
 use crate::survey::MirrorClusters;
 use crate::survey::samples::holes_in;
 
-/// Only a source that grows in the first time is watched for the second time.
+/// Two sampling periods. The second is used only if the source grew during the first.
 const WATCHES: [Duration; 2] = [Duration::from_millis(150), Duration::from_secs(2)];
 
-/// So many of the busiest partitions are read.
+/// Only this many of the busiest partitions are read.
 const READ_PARTITIONS: usize = 200;
 
 const PINGS: usize = 5;
 
-/// Warns of each partition that gets transactions faster than the destination can fill their holes.
+/// Warns about each partition that receives transactions faster than their holes can be filled.
 pub(super) async fn check(
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
@@ -42,8 +44,8 @@ pub(super) async fn check(
 
     ranges.sort_by_key(|(_, offsets)| Reverse(offsets.end.saturating_sub(offsets.start)));
     for (name, offsets) in ranges.into_iter().take(READ_PARTITIONS) {
-        // A transaction has at least a record and a marker. If even so many would be no problem,
-        // neither this partition nor the quieter ones need a read.
+        // A transaction takes at least two offsets, a record and a marker. If even that maximum
+        // rate is fine, neither this partition nor the quieter ones need to be read.
         let most_transactions = offsets.end.abs_diff(offsets.start) / 2;
         if Rates::if_behind(most_transactions, time, hole_time).is_none() {
             return;
@@ -61,7 +63,7 @@ pub(super) async fn check(
     }
 }
 
-/// The offsets that partitions of the source have got in a time.
+/// The offsets appended to the source's partitions during a period.
 struct Growth {
     ranges: Vec<(TopicPartition, Range<i64>)>,
     time: Duration,
@@ -111,8 +113,9 @@ fn may_overlap(clusters: &MirrorClusters<'_>) -> bool {
     clusters.mirror.append.acks == Acks::Leader
 }
 
-/// The time to fill one hole: two requests to the leader. Unless they overlap with the replication,
-/// each waits for a round trip of the followers, which the slowest broker stands for.
+/// The time to fill one hole, which takes two requests to the leader. Unless they overlap with
+/// replication, each also waits for a round trip to the followers, estimated from the slowest
+/// broker.
 async fn hole_time(clusters: &MirrorClusters<'_>) -> Option<Duration> {
     let brokers = &clusters.destination.brokers;
     let mut slowest = Duration::ZERO;

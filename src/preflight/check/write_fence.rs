@@ -1,5 +1,6 @@
-//! Checks that a mirror can fence its destination, and take over the write fence that a switch has
-//! left there. Must not change an ACL.
+//! The part of `truemirror check` that covers the write fence, the Deny ACLs that keep producers
+//! from writing to the standby. The mirror must be able to set the fence on its destination, and to
+//! take over one that a switch has left there. No ACL is changed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The ACLs that `run` would create and remove. Must not choose them: `domain::job_steps` does.
+//! The part of `truemirror plan` that lists the ACLs that `run` would create or remove on the
+//! destination. `domain::job_steps` chooses them.
 
 use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::AclRule;
@@ -13,7 +14,7 @@ const WHAT: &str = "acl";
 
 /// One row for each ACL to create or remove.
 pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
-    // Without a filter `run` also leaves the ACLs alone that it copied before.
+    // Without a filter, `run` does not touch ACLs, not even those that it synced earlier.
     if clusters.mirror.acls.filter.is_empty() {
         return Vec::new();
     }

@@ -1,5 +1,6 @@
-//! Topics that exist at the destination before the mirror begins: `run` continues, refuses,
-//! truncates or deletes them. Must not compare records: [`truemirror_removal`] does.
+//! The part of `truemirror plan` that covers topics that already exist on the destination before
+//! they are mirrored. Depending on their records and on `on_divergence`, `run` continues, rejects,
+//! truncates or recreates them. [`truemirror_removal`] compares the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
@@ -34,7 +35,7 @@ const WHAT: &str = super::rows::EXISTING_TOPIC;
 pub(crate) struct Existing {
     pub rows: Vec<Row>,
     pub(crate) restarts: Restarts,
-    /// By topic. A topic with a reason of its own has no entry.
+    /// By topic. A topic that fails for a reason specific to it has no entry.
     pub(crate) outcomes: BTreeMap<Arc<str>, TopicFate>,
 }
 
@@ -55,7 +56,8 @@ pub(crate) enum TopicFate {
     Unknown,
 }
 
-/// An obstacle to a removal. Missing rights count as the same for all resources of a kind.
+/// Something that blocks a removal. Missing permissions compare equal for all resources of one
+/// type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Blocker {
     Right {
@@ -67,7 +69,7 @@ pub(crate) enum Blocker {
 }
 
 impl TopicFate {
-    /// `None` if the copy goes on, or fails for another reason than a difference.
+    /// `None` if mirroring continues, or fails for a reason other than divergence.
     fn of(preview: &Result<Preview, Unknown>) -> Option<Self> {
         match preview {
             Ok(Preview::Continues(_) | Preview::Fails(_)) => None,
@@ -100,7 +102,7 @@ impl Blocker {
     }
 }
 
-/// The existing topics whose copy `run` would begin again. The commits of groups depend on them.
+/// Where `run` would resume mirroring the existing topics. This determines their consumer offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Restarts {
     /// Topics that `run` continues at their end.
@@ -109,12 +111,12 @@ pub(crate) struct Restarts {
     pub(super) truncated: BTreeMap<Arc<str>, OffsetsByPartition>,
     /// Topics that `run` deletes, with their offsets.
     pub(crate) deleted: BTreeSet<Arc<str>>,
-    /// Includes the groups of a repair that waits at an obstacle.
+    /// Includes the groups of a repair that is blocked.
     pub(crate) moved_groups: MovedGroups,
 }
 
-/// A row for each existing topic with a partition that is not being copied, or for each partition
-/// that `run` truncates.
+/// A row for each existing topic with a partition that is not being mirrored, or for each partition
+/// that `run` would truncate.
 pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(clusters.mirror, clusters.destination.time_limit);
     let mirror = &settings.mirror;
@@ -244,7 +246,8 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
     }
 }
 
-/// The approval that `run` would have, including that of a failover which it has not noted yet.
+/// The approval to remove records that `run` would have, including the one implied by a failover
+/// that it has not recorded yet.
 fn expected_approval(
     states: &ReadModel,
     paired: Option<&(&Pairing, Plan)>,
@@ -305,7 +308,8 @@ async fn missing_permit(
     Ok(Some(Obstacle::Fatal(with_command(&words, mirror, topic))))
 }
 
-/// The rows of a deletion or a truncation. Adds the topic to `restarts` unless `run` would refuse.
+/// The rows for a deletion or a truncation. Adds the topic to `restarts` unless the removal is
+/// blocked.
 fn removal_rows(
     clusters: &MirrorClusters<'_>,
     name: &str,

@@ -1,5 +1,6 @@
-//! The rows of offsets without records that take `run` a notable time. Must not estimate:
-//! `survey::cost` does.
+//! The part of `truemirror plan` that lists topics where it would take notable time to *fill* the
+//! offsets that have no record (below the log start offset, or compacted away), as identical
+//! offsets require. `survey::cost` computes the estimates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use crate::survey::topics::{MirrorTopics, to_be_copied};
 
 const WHAT: &str = "fill";
 
-/// `deleted` has the topics that `run` deletes and copies again. Only a refusal counts in the
-/// summary of the plan: a fill is part of the copy.
+/// `deleted` holds the topics that `run` would delete and mirror again. Only a rejected fill counts
+/// in the plan's summary, because filling is a normal part of mirroring.
 pub(super) async fn rows(
     clusters: &MirrorClusters<'_>,
     topics: &MirrorTopics,

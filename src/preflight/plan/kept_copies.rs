@@ -1,4 +1,5 @@
-//! The rows about the copies of topics that the source has deleted or recreated.
+//! The part of `truemirror plan` that covers topics that were deleted or recreated on the source.
+//! It says whether the destination's copy is kept, expires under `keep_deleted`, or is replaced.
 
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 

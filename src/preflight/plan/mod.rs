@@ -1,7 +1,7 @@
-//! `truemirror plan`: lists the changes that `run` would make at the destination. Must not change a
-//! cluster, nor make decisions of its own: it uses the functions of `domain`, as `run` does.
+//! `truemirror plan`: lists the changes that `run` would make on the destination, without making
+//! them. It has no decision logic of its own, but calls the same `domain` functions as `run`.
 //!
-//! Each file handles one subject, and returns its rows.
+//! Each submodule covers one kind of resource, and returns the rows for it.
 
 mod acls;
 pub(super) mod existing;
@@ -43,7 +43,7 @@ impl MirrorClusters<'_> {
         self.row(what, "", action).remark(remark)
     }
 
-    /// A row about all objects of a kind, which `cluster` does not show.
+    /// A row about all objects of a kind, when they cannot be read from `cluster`.
     fn unknown_at(&self, cluster: &Connected, what: &'static str, error: &SurveyError) -> Row {
         self.note(
             what,
@@ -60,7 +60,7 @@ impl MirrorClusters<'_> {
 #[boxed]
 pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
-    // If two mirrors begin with the same topic, the first name gets it.
+    // If two mirrors select the same new topic, the one whose name sorts first gets it.
     mirrors.sort_by_key(|&mirror| &mirror.name);
 
     let mut plan = Plan::default();
@@ -109,7 +109,8 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     Ok(plan)
 }
 
-/// The rows of one mirror. `taken` maps topics to the earlier mirrors that would begin with them.
+/// The rows of one mirror. `taken` maps topics to the previously planned mirrors that would mirror
+/// them.
 async fn mirror_rows(
     clusters: &MirrorClusters<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,

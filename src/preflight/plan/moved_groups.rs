@@ -1,5 +1,6 @@
-//! The groups from which the repairs of `run` would take a commit, and where they go on, in words.
-//! Must not choose an offset: [`truemirror_removal`] does.
+//! Repairing a diverged topic truncates or recreates it, which invalidates some committed offsets.
+//! This finds the affected consumer groups and describes where each would resume, for `plan` and
+//! `check`. [`truemirror_removal`] chooses the new offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +10,16 @@ use truemirror_removal::{ClusterCommits, Extent, Removal, Subject, Unknown};
 
 use crate::survey::{Connected, MirrorClusters};
 
-/// The groups that the repairs of one mirror move.
+/// The groups whose offsets the repairs of one mirror would reset.
 #[derive(Debug, Default)]
 pub(crate) struct MovedGroups {
-    /// By group: its place in each partition in which it loses its commit.
+    /// By group: where it resumes in each partition whose offset is reset.
     pub(crate) places: BTreeMap<Arc<str>, Vec<String>>,
-    /// Why further groups may lose a commit.
+    /// Why the list of groups may be incomplete.
     pub(crate) unknown: Option<Unknown>,
-    /// The commits of the destination, once a repair has needed them.
+    /// The destination's committed offsets, read when the first repair needs them.
     at_destination: Option<ClusterCommits>,
-    /// The commits of the source, once a copied group has needed them.
+    /// The source's committed offsets, read when the first synced group needs them.
     at_source: Option<ClusterCommits>,
 }
 
@@ -35,7 +36,7 @@ impl MovedGroups {
         }
     }
 
-    /// The groups of the destination whose commits truemirror may not read, if there is a repair.
+    /// The groups on the destination whose offsets truemirror may not read, if there is a repair.
     pub(crate) fn hidden(&self) -> &[Arc<str>] {
         let commits = self.at_destination.as_ref();
         commits.map_or(&[], |commits| &commits.hidden)

@@ -1,4 +1,5 @@
-//! The client quotas that `run` would set. Must not choose them: `domain::job_steps` does.
+//! The part of `truemirror plan` that lists the client quotas that `run` would set on the
+//! destination. `domain::job_steps` chooses them.
 
 use truemirror_domain::access::quotas::QuotaChange;
 use truemirror_domain::job_steps::quota_step;

@@ -1,5 +1,8 @@
-//! The ACLs that would deny Write to mirrored topics, and the commands that remove them. Must not
-//! create an ACL: `run` tests whether our principal is a super user.
+//! The part of `truemirror plan` that covers `read_only = "acl"`. It lists the ACLs that would deny
+//! Write on the mirrored topics, each with the command that removes it manually.
+//!
+//! truemirror must be a superuser to write despite these ACLs. `run` verifies that with a test ACL,
+//! which `plan` does not create.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use crate::survey::{MirrorClusters, SurveyError};
 
 const WHAT: &str = "read-only acl";
 
-/// One row for each topic that has our ACL, or would get it.
+/// One row for each topic that has truemirror's Deny ACL, or would get it.
 pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Vec<Row> {
     let denies = clusters.mirror.read_only == ReadOnlyPolicy::Acl;
     let known = clusters
@@ -94,7 +97,7 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
     rows
 }
 
-/// The proof that our principal is not a super user, as far as it is visible without a test ACL.
+/// Evidence that truemirror's principal is not a superuser, if any can be found without a test ACL.
 async fn proof_of_no_super_user(
     clusters: &MirrorClusters<'_>,
 ) -> Result<Option<String>, SurveyError> {
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_of_ours_stays_or_goes_and_can_be_removed_by_hand() {
+    fn a_recorded_acl_is_kept_recreated_or_removed_and_shows_its_removal_command() {
         let topic: Arc<str> = "t".into();
         let there = BTreeSet::from([rule(&topic)]);
         for (step, there, action) in [

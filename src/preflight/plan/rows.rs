@@ -1,4 +1,5 @@
-//! The rows of a plan, and their JSON. Must not send requests.
+//! The result of `truemirror plan`, and its JSON form. Each row names an object, such as a topic,
+//! config, ACL or group, and what `run` would do with it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,17 +16,17 @@ pub(super) const DESTINATION: &str = "destination";
 pub(super) const TOPIC: &str = "topic";
 pub(super) const EXISTING_TOPIC: &str = "existing topic";
 
-/// The action of `run`.
+/// What `run` would do with an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     /// Creates it.
     Create,
-    /// Deletes the topic with all its records, and copies it from the beginning.
+    /// Deletes the topic with all its records, and mirrors it from the beginning.
     Recreate,
-    /// Removes the records that only the destination has, then copies on.
+    /// Removes the records that exist only on the destination, then resumes mirroring.
     Truncate,
-    /// Copies on from the end of the existing topic.
+    /// Resumes mirroring at the end of the existing topic.
     Continue,
     /// Adds partitions.
     Widen,
@@ -43,7 +44,7 @@ pub enum Action {
     ByHand,
     /// The action is unknown.
     Unknown,
-    /// `run` would refuse it.
+    /// `run` would reject it.
     Refused,
     /// Stops the topic: the copy becomes an ordinary topic.
     Stop,
@@ -88,7 +89,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// One change, or the reason for none.
+/// One change, or the reason why there is none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Row {
     /// The mirror; `all` for objects that mirrors share.
@@ -192,7 +193,7 @@ impl Plan {
         self.rows.iter().filter(bad).count()
     }
 
-    /// True if a cluster did not respond, or `run` would refuse a change.
+    /// True if a cluster did not respond, or `run` would reject a change.
     pub fn failed(&self) -> bool {
         self.refused() > 0
     }
@@ -213,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_counted_and_everything_is_in_the_text_and_in_the_json() {
+    fn text_and_json_show_all_rows_and_count_the_changes() {
         let mut plan = Plan::default();
         assert_eq!(plan.to_string(), "nothing to do");
         plan.rows

@@ -1,4 +1,5 @@
-//! The changes of the state topic. Must not create it.
+//! The part of `truemirror plan` that covers truemirror's internal state topic: how it would be
+//! created, or why the existing topic is unusable. The creation is only validated.
 
 use truemirror_config as config;
 

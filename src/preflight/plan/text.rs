@@ -1,5 +1,5 @@
-//! A plan as a list. A table would be too wide in a pipe, and would break commands in a terminal.
-//! Must not change a row.
+//! Renders the result of `truemirror plan` as text, merging similar rows into one entry. It is a
+//! list because a table would be too wide in a pipe, and would wrap commands in a terminal.
 
 use std::fmt;
 
@@ -10,16 +10,16 @@ use truemirror_terminal::output::{abridged, grouped};
 use super::rows::{ALL, Action, Plan, Row, TOPIC};
 use crate::clauses;
 
-/// A longer list of names gets a line for each.
+/// A list of names longer than this many bytes is printed one name per line.
 const LONGEST_LIST: usize = 50;
 
 const SHOWN_NAMES: usize = 5;
 
-/// The rows that get an entry of their own.
+/// Whether similar rows are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Equal rows of several topics or groups share an entry, and so do all held configs. Each
-    /// removal of records keeps its own.
+    /// Equal rows of several topics or groups share an entry, and so do all config overrides. A row
+    /// that removes records is never merged.
     Folded,
     EachRow,
 }
@@ -174,19 +174,19 @@ struct Likeness<'r> {
     mirror: &'r str,
     what: &'static str,
     action: String,
-    /// `None` for held configs, which all share an entry.
+    /// `None` for config overrides, which all share an entry.
     details: Option<Details<'r>>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Details<'r> {
-    /// Only a removal of records has its topic here, so that it keeps its row.
+    /// Set only for a row that removes records, so that it is never merged.
     subject: Option<&'r str>,
     key: &'r str,
     from: Option<&'r str>,
     to: Option<&'r str>,
-    /// The words of the remark, without the name of the topic or group. The released [`Row`] can
-    /// get no field for the kind of its remark, so the words stand in for it.
+    /// The words of the remark, without the name of the topic or group. [`Row`] is a released type
+    /// and cannot gain a field for the kind of remark, so the words serve as one.
     remark: Vec<&'r str>,
 }
 
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_names_and_clauses_get_lines_of_their_own_and_a_command_stays_whole() {
+    fn long_lists_and_remarks_are_split_into_lines_but_commands_stay_intact() {
         let acl = |number| format!("ALLOW READ on TOPIC t{number} (LITERAL) for User:app from *");
         let mut rows: Vec<Row> = (0..7)
             .map(|number| Row::new("m", "acl", acl(number), Action::Create))

@@ -1,5 +1,7 @@
-//! The rows of topics that `run` would create, widen and hold, with their configs. Must not make
-//! these decisions: `domain::topics::desired` does.
+//! The part of `truemirror plan` that lists the topics that `run` would create or add partitions
+//! to, and the configs that it would set. A *held* config is one that truemirror overrides while
+//! the topic is mirrored, such as `retention.ms`, and restores on a switch or failover.
+//! `domain::topics::desired` makes these decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -86,7 +88,8 @@ fn topic_rows(
             creation,
             creatable,
         } => {
-            // The destination may not report all configs of the new topic. Ours complete them.
+            // The destination may not report all configs of the new topic, so add the requested
+            // ones.
             let mut in_force = creatable.configs.clone();
             in_force.extend(creation.configs.clone());
             let held = held_configs(&source.effective, &in_force);
@@ -176,7 +179,7 @@ pub(super) fn created<'c>(
     [topic].into_iter().chain(configs).collect()
 }
 
-/// The values that `stop` sets back for held configs.
+/// The values that a switch or failover restores for the overridden configs.
 fn restored(
     source: &SourceConfigs,
     held: &BTreeMap<Arc<str>, HeldRule>,
@@ -189,7 +192,7 @@ fn restored(
         .collect()
 }
 
-/// The rows of held configs, with the values that `stop` sets back.
+/// The rows for the overridden configs, with the values that a switch or failover restores.
 fn holds(
     mirror: &str,
     name: &str,
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_shows_its_shape_its_configs_and_the_holds() {
+    fn a_new_topic_shows_its_partitions_replicas_configs_and_overrides() {
         let exclude = |_: &str| false;
         let policy = Policy {
             config_exclude: &exclude,
@@ -335,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_topic_shows_the_reason_alone() {
+    fn a_rejected_topic_shows_only_the_reason() {
         let topic = Topic {
             partitions: 3,
             has_write_fence: false,

@@ -1,5 +1,6 @@
-//! The rows of mirrored topics that `mirror.topics` does not select any more. Must not send
-//! requests.
+//! The part of `truemirror plan` that lists mirrored topics that `mirror.topics` no longer selects.
+//! Depending on `on_unselected`, `run` stops them permanently or keeps them read-only. The state
+//! topic has all the facts, so no request is sent.
 
 use truemirror_config::OnUnselected;
 use truemirror_domain::state_topic::state::DesiredState;

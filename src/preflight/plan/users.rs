@@ -1,5 +1,6 @@
-//! SCRAM users that only the source has. Clusters do not show credentials, so truemirror cannot
-//! copy them: an operator creates the users. Must not create users.
+//! The part of `truemirror plan` that lists SCRAM users that exist only on the source. Kafka does
+//! not expose credentials, so truemirror cannot sync them. Each row has the command with which an
+//! operator creates the user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! The ACL changes of the next round of `run`. Must not choose them: `domain::job_steps` does.
+//! Predicts, for `check` and `plan`, which ACLs the next ACL sync of `run` would create and remove,
+//! using `domain::job_steps`. It also finds those that would be the first ACL on a resource, which
+//! locks out all other clients if `allow.everyone.if.no.acl.found=true`.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +23,7 @@ pub(crate) struct AclPlan {
 
 pub(crate) struct FirstAcls {
     pub(crate) rules: BTreeSet<AclRule>,
-    /// The destination's decision about their resources so far.
+    /// Whether the destination currently allows access to these resources without an ACL.
     pub(crate) access: DefaultAccess,
 }
 
@@ -73,7 +75,8 @@ fn changes(
     };
     let mut changes = acl_step(facts, |rule| clusters.mirror.acls.filter.matches(rule));
 
-    // Fences are not copied, and an ACL that another mirror claims is not removed.
+    // The Deny ACLs of truemirror's fences are not synced, and an ACL that another mirror also
+    // syncs is not removed.
     if changes.create.iter().any(may_be_fence) {
         changes.create = &changes.create - &clusters.states.fence_rules(source_states);
     }

@@ -1,6 +1,10 @@
-//! The time and the disk space that offsets without records add to a copy, for each topic and in
-//! total, and the faster method if there is one. Must not choose a way: [`choose`] does, as in
-//! `run`.
+//! Estimates the time and disk space needed to reproduce the source's offsets that have no record,
+//! per topic and in total, and suggests a faster method if there is one.
+//!
+//! Such offsets form a *prefix* (below the log start offset), a *gap* (expired before they were
+//! mirrored) or *holes* (compaction, transactions). They are filled with control records, filled in
+//! *bulk* with placeholder records (*fillers*), or skipped in a *takeover*, where truemirror
+//! briefly acts as a broker. [`choose`] picks among these, as it does for `run`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +28,7 @@ use truemirror_terminal::output::{abridged, counted};
 use super::stretches::{self, Part, TopicStretches, number};
 use super::{MirrorClusters, SurveyError};
 
-/// Less time is not worth a line.
+/// Shorter times are not reported.
 const NOTABLE: Duration = Duration::from_secs(1);
 
 /// The cost of one topic.
@@ -32,7 +36,7 @@ const NOTABLE: Duration = Duration::from_secs(1);
 pub struct TopicCost {
     pub topic: Arc<str>,
     pub time: Duration,
-    /// The source's log starts above the end of a copy.
+    /// The source's log start offset is above the end of a copy.
     pub has_prefix: bool,
     pub found: String,
     /// The remedy, if `run` would fail a partition for `prefix_limit`.
@@ -53,18 +57,19 @@ pub struct TotalCost {
     pub faster: Option<String>,
 }
 
-/// The costs of a mirror. The time of the records themselves comes on top.
+/// The costs for a mirror, excluding the time to mirror the records themselves.
 #[derive(Debug)]
 pub struct Costs {
-    /// The topics that have offsets without records, by name.
+    /// The topics that have offsets without records, sorted by name.
     pub topics: Vec<TopicCost>,
-    /// `None` if it is not worth a line.
+    /// `None` if it is too small to report.
     pub total: Option<TotalCost>,
-    /// Partitions that are left out, because a cluster does not tell their ends.
+    /// Set if partitions were omitted because their end offsets could not be read.
     pub unreadable: Option<SurveyError>,
 }
 
-/// Estimates the rest of the copy of `topics`. The copies of `deleted` topics begin again.
+/// Estimates the cost of what remains to be mirrored of `topics`. The `deleted` topics are mirrored
+/// from scratch.
 #[boxed]
 pub async fn estimate(
     clusters: &MirrorClusters<'_>,
@@ -109,20 +114,20 @@ fn needs_cleaner(topics: &[TopicStretches]) -> bool {
     parts.any(|part| part.is_cleanable)
 }
 
-/// The sum of some stretches.
+/// The total cost of several offset ranges.
 #[derive(Clone, Copy, Debug, Default)]
 struct FillCost {
     /// The time of all fills, one after the other. The hosts of the brokers share it.
     filling: Duration,
     /// The longest fill of one partition.
     longest: Duration,
-    /// Partitions that jump to their start in a takeover.
+    /// Partitions that skip to their log start offset in a takeover.
     jumps: u32,
     /// Partitions that get their records in a takeover.
     served: u32,
     /// On all replicas, at the peak.
     disk_bytes: u64,
-    /// On all replicas, afterwards.
+    /// On all replicas, after the fill.
     kept_bytes: u64,
 }
 
@@ -169,8 +174,8 @@ struct Setup {
 }
 
 impl Setup {
-    /// Takes for granted that the controllers admit truemirror, and that no group reads the copy of
-    /// a gap. A bulk fill counts if it takes most offsets.
+    /// Assumes that the controllers accept truemirror as a broker, and that no group consumes a
+    /// copy that has a gap. Holes count as a bulk fill if that covers most of their offsets.
     fn way(&self, topic: &TopicStretches, part: &Part, method: Method) -> Way {
         let is_cleaned =
             part.is_cleanable && self.cleaner_obstacle.is_none() && topic.behind_horizon <= 50;
@@ -197,7 +202,7 @@ impl Setup {
         work
     }
 
-    /// Takeovers follow each other, while fills run on all hosts at once.
+    /// Takeovers run one at a time, while fills run on all hosts in parallel.
     fn time(&self, work: FillCost) -> Duration {
         let for_jumps = work.jumps.div_ceil(number(TAKEOVER_PARTITIONS));
         let takeovers = for_jumps.saturating_add(work.served.div_ceil(self.served_in_takeover));
@@ -208,8 +213,8 @@ impl Setup {
             .saturating_add(led)
     }
 
-    /// The methods that take at most half the time of a slow copy. A method that needs no
-    /// controllers comes first.
+    /// If the configured method is slow, the methods that take at most half the time. A method that
+    /// needs no access to the controllers comes first.
     fn faster(&self, topics: &[TopicStretches]) -> Vec<(Method, Duration)> {
         let mut to_beat = self.time(self.work(topics, self.fill.method));
         let mut faster = Vec::new();
@@ -223,7 +228,7 @@ impl Setup {
         faster
     }
 
-    /// The lines of configuration for the faster methods.
+    /// The configuration snippets for the faster methods.
     fn advice(&self, faster: &[(Method, Duration)]) -> Option<String> {
         let text_of = |(method, time): &(Method, Duration)| {
             let time = rough_time(*time);
@@ -319,7 +324,7 @@ impl Setup {
         }
     }
 
-    /// The longest prefix, if `run` would refuse it. The limit does not apply to gaps.
+    /// The longest prefix, if it exceeds `prefix_limit`. The limit does not apply to gaps.
     fn above_limit<'t>(&self, topic: &'t TopicStretches) -> Option<&'t Part> {
         let limit = u64::try_from(self.fill.longest_prefix()).unwrap_or(0);
         let parts = topic.parts.iter();
@@ -328,7 +333,7 @@ impl Setup {
             .max_by_key(|part| part.stretch.missing)
     }
 
-    /// The stretches of one kind, with the way of the longest.
+    /// Describes the ranges of one kind, and how the longest of them is filled.
     fn words(&self, topic: &TopicStretches, kind: Kind) -> Option<String> {
         let parts = topic.parts.iter().filter(|part| part.stretch.kind == kind);
         let longest = parts.clone().max_by_key(|part| part.stretch.missing)?;
@@ -450,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn each_method_has_its_time_and_disk_space() {
+    fn time_and_disk_space_are_estimated_for_each_fill_method() {
         let prefixes = topic(Kind::Prefix, &[2_000_000_000; 6]);
         let changelog = topic(Kind::Holes, &[11_000_000; 6]);
         let gap = topic(Kind::Gap, &[1_000_000_000]);
@@ -501,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_share_the_fills_and_every_replica_cleans() {
+    fn fill_time_is_divided_among_hosts_and_grows_with_the_replicas() {
         // The kind, the offsets of each partition, the partitions, the hosts, and the seconds with
         // three replicas.
         for (kind, missing, partitions, hosts, wanted) in [
@@ -525,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaner_that_is_off_is_named_and_costs_control_records() {
+    fn a_disabled_log_cleaner_is_reported_and_forces_control_records() {
         let setup = Setup {
             cleaner_obstacle: Some("the cleaner of broker 1 is off".to_owned()),
             ..setup(Method::Append)
@@ -535,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_above_the_limit_is_refused_with_the_remedy() {
+    fn a_prefix_above_the_limit_is_rejected_with_a_remedy() {
         let mut low = setup(Method::Append);
         low.fill.prefix_limit = 39;
         let cost = low.topic(&topic(Kind::Prefix, &[39, 41, 40]));
@@ -554,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn the_total_adds_the_topics_and_has_the_lines_of_a_faster_method() {
+    fn the_total_sums_all_topics_and_suggests_the_settings_of_a_faster_method() {
         let append = setup(Method::Append);
         assert!(append.total(&[topic(Kind::Prefix, &[40])], &[]).is_none());
         let unknown = append.total(&[], &["u".into()]).unwrap();

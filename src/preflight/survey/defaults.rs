@@ -1,4 +1,5 @@
-//! Finds the broker defaults of the destination. Must not create a topic.
+//! Finds the topic config defaults of the destination's brokers for `check` and `plan`, in the same
+//! way as `run` but without creating a topic.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -7,8 +8,8 @@ use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, d
 
 use super::MirrorClusters;
 
-/// The configs from which `run` takes the defaults: those of the state topic. Before the first
-/// start, a validation of its creation reveals them.
+/// `run` derives the defaults from the configs of its state topic. If that topic does not exist
+/// yet, a validate-only creation reveals them.
 pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Option<Configs> {
     let destination = clusters.destination;
     let name: Arc<str> = clusters.config.state.topic.as_str().into();

@@ -1,5 +1,6 @@
-//! Measures the round trip from this host to a source. Must not decide whether the memory is
-//! enough: `domain::throughput::memory_need` does.
+//! Measures the round-trip time from this host to a source cluster, because a distant source needs
+//! more memory for in-flight fetches. `domain::throughput::memory_need` decides whether
+//! `limits.memory` is enough.
 
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use truemirror_host::boxed;
 
 use super::Connected;
 
-/// Further measurements of a source that seems distant. A busy host or broker delays single
-/// responses.
+/// Additional measurements for a source that seems distant, since a busy host or broker can delay
+/// individual responses.
 const PINGS: usize = 5;
 
-/// `None` if `limits.memory` does not limit the mirror at the nearest broker of its `source`.
+/// `None` if `limits.memory` does not limit the throughput from the nearest broker of `source`.
 #[boxed]
 pub async fn measure(config: &Config, mirror: &Mirror, source: &Connected) -> Option<MemoryNeed> {
     let rates = [
@@ -31,7 +32,7 @@ pub async fn measure(config: &Config, mirror: &Mirror, source: &Connected) -> Op
     let nearest = connections.min_by_key(|connection| connection.round_trip())?;
     let mut round_trip = nearest.round_trip();
     for _ in 0..PINGS {
-        // A further measurement can only lower the need, so the search ends without one.
+        // More measurements can only lower the estimate, so stop as soon as the memory is enough.
         need(round_trip)?;
         let sent_at = Instant::now();
         nearest.ping(source.time_limit).await.ok()?;

@@ -1,4 +1,5 @@
-//! Why a survey has no answer, and what the operator can do. Must not send requests.
+//! The error that `check`, `plan` and `init` report when a cluster cannot be read or rejects a
+//! request, together with the remedy for the operator.
 
 use std::fmt;
 
@@ -6,12 +7,12 @@ use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::tools::{Grantee, Tools};
 use truemirror_wire::error_code::ErrorCode;
 
-/// Why something is unknown or refused.
+/// Why something is unknown or was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SurveyError {
     pub found: String,
     pub(crate) remedy: Remedy,
-    /// Set for requests about single topics, so that `check` can name a common refusal once.
+    /// Set for requests about individual topics, so that `check` can report a shared error once.
     pub(crate) refusal: Option<ClusterRefusal>,
 }
 
@@ -42,7 +43,7 @@ impl fmt::Display for SurveyError {
     }
 }
 
-/// A cluster has refused a request, or has not responded to it.
+/// A cluster has rejected a request, or has not responded to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClusterRefusal {
     side: Side,
@@ -70,11 +71,11 @@ impl ClusterRefusal {
 pub(crate) struct Remedy {
     /// Empty if no remedy is known.
     pub(crate) text: String,
-    /// Who gets a right, if the text has a command that grants one.
+    /// The principal and cluster, if the text has a command that grants a permission.
     pub(crate) grantee: Option<Grantee>,
     /// The finding names the remedy, and `text` only points to it.
     pub(crate) is_in_finding: bool,
-    /// The way forward for a tenant who does not get the grant of `text`.
+    /// An alternative for users who cannot obtain the grant in `text`.
     pub(crate) alternative: Option<&'static str>,
 }
 

@@ -1,5 +1,6 @@
-//! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster,
-//! nor print: each command shows what it needs.
+//! Read-only access to both clusters of a mirror, shared by `check`, `plan` and `init`. The
+//! submodules work out what `run` would find and do. They neither change a cluster nor print
+//! anything, so each command presents the results in its own way.
 
 pub(crate) mod acls;
 pub mod cost;
@@ -41,12 +42,12 @@ use truemirror_wire::error_code::ErrorCode;
 pub use self::error::SurveyError;
 pub(crate) use self::error::{ClusterRefusal, Remedy};
 
-/// The connections to each broker of a listed cluster, for the checks that ask all of them.
+/// A cluster's metadata and a connection to each of its brokers, for checks that query all of them.
 pub struct Connected {
     inventory: Listed,
     /// The reachable brokers, the controller first: only the controller handles some calls.
     pub(crate) brokers: Vec<(BrokerId, Connection)>,
-    /// The other brokers.
+    /// The unreachable brokers.
     pub(crate) silent: Vec<(BrokerId, ConnectError)>,
     /// For printed commands.
     pub(crate) tools: Tools,
@@ -151,8 +152,8 @@ impl Connected {
         connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
     }
 
-    /// An error of the cluster, with the command that grants `operation` on it if this right is
-    /// missing.
+    /// Converts a broker's error. If a permission is missing, the remedy is the command that grants
+    /// `operation` on the cluster.
     pub(crate) fn refused(&self, error: &AdminError, operation: &str) -> SurveyError {
         let remedy = match error.code() {
             Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -163,8 +164,8 @@ impl Connected {
         SurveyError::new(chain(error).to_string(), remedy)
     }
 
-    /// True if `error` refuses a creation only because a running process has created the topic
-    /// since the listing. False if the cluster hides the topic from us, or does not respond.
+    /// True if a creation failed only because a running process has created the topic since it was
+    /// listed. False if truemirror may not describe the topic, or the cluster does not respond.
     async fn has_just_created(&self, topic: &str, error: &AdminError) -> bool {
         if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) {
             return false;
@@ -178,7 +179,8 @@ impl Connected {
         topic.is_none_or(|topic| topic.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     }
 
-    /// Our rights on the cluster, a bit for each operation. Without an authorizer all bits are set.
+    /// truemirror's authorized operations on the cluster, one bit each. Without an authorizer, all
+    /// bits are set.
     pub(crate) async fn rights(&self) -> Result<i32, SurveyError> {
         let cluster = describe_cluster(&self.any().await?, self.time_limit).await;
         let cluster = cluster.map_err(|error| self.refused(&error, "Describe"))?;
@@ -190,7 +192,7 @@ impl Connected {
         match describe_acls(&self.any().await?, self.time_limit).await {
             Ok(rules) => Ok(Some(rules)),
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
-            // The destination's ACLs are also changed.
+            // On the destination truemirror also changes ACLs, so suggest Alter.
             Err(error) => Err(match self.cluster.side() {
                 Side::Source => self.refused(&error, "Describe"),
                 Side::Destination => self.refused(&error, "Alter"),
@@ -240,7 +242,7 @@ impl MirrorClusters<'_> {
         format!("set mirror.topics.exclude = {list}")
     }
 
-    /// An obstacle to a deletion or a cut, with the command that removes it.
+    /// Describes what blocks a deletion or truncation, with the command that resolves it.
     pub(crate) fn explain(&self, error: &removal::Obstacle) -> String {
         error.message(BySide {
             source: &self.source.cluster,

@@ -1,5 +1,6 @@
-//! Plans the config changes of a later switch from the configs that `run` would record. Must not
-//! validate them.
+//! truemirror overrides some topic configs, such as retention, while it mirrors a topic, and
+//! restores them on a switch. This predicts that restoration from the configs that `run` would
+//! record, so that `check` can validate it in advance.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ pub(super) struct CopyConfigs<'c> {
     pub(super) source: &'c SourceConfigs,
     pub(super) source_retention: Retention,
     pub(super) copy: Configs,
-    /// The recorded values that a stop sets back.
+    /// The recorded values that a switch or failover restores.
     pub(super) known: &'c [ConfigChange],
 }
 
@@ -47,7 +48,7 @@ impl CopyConfigs<'_> {
     }
 }
 
-/// The effective values of a topic that does not exist yet. None of them is a former value.
+/// The effective configs of a topic that does not exist yet. None counts as a value to restore.
 pub(super) fn configs_of_new(creation: &Creation, creatable: &Creatable) -> Configs {
     let values = creatable.configs.iter().chain(&creation.configs);
     let entries = values.map(|(key, value)| {

@@ -1,5 +1,6 @@
-//! Estimates the share of holes in source topics from a few small reads. Must not read a whole log,
-//! nor turn holes into time.
+//! Estimates how many offsets of the source's topics are *holes*, which have no visible record
+//! because of compaction or transactions. It extrapolates from a few small fetches rather than
+//! reading whole logs. `cost` turns the result into a time estimate.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,17 +23,17 @@ use super::Connected;
 /// Time limit for all reads. The largest topics are read first.
 const SAMPLING_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The partitions of a topic that are read, if its longest partition has a hole.
+/// How many partitions of a topic are sampled, if its longest partition has a hole.
 const PARTITIONS: usize = 8;
 
-/// A log is divided into so many slices, and each slice is read at its start. Compaction leaves
-/// more holes in the older slices.
+/// A log is divided into this many slices, and the start of each is read, because compaction leaves
+/// more holes in the older ones.
 const SLICES: i64 = 8;
 
 /// The size of one read. It also limits the record of a control batch.
 const READ_BYTES: u16 = 16 * 1024;
 
-/// The size of a read that stands alone. Markers come in bursts, so it must hold many transactions.
+/// The size of a one-off read. Markers come in bursts, so it must cover many transactions.
 const SINGLE_READ_BYTES: i32 = 256 * 1024;
 
 /// The partitions of one request.
@@ -59,7 +60,7 @@ struct Slice {
     read_bytes: i32,
 }
 
-/// The samples by topic. A topic is missing if the source refuses every read, or if the time is up.
+/// The samples by topic. A topic is missing if the source rejects every read, or if time runs out.
 pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Arc<str>, Sample> {
     let deadline = Instant::now() + SAMPLING_TIMEOUT;
     let mut samples = BTreeMap::<Arc<str>, Sample>::new();
@@ -107,7 +108,7 @@ pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Ar
     samples
 }
 
-/// The holes in some offsets of a partition, judged by one read.
+/// The holes in an offset range of a partition, estimated from one read.
 pub(crate) async fn holes_in(
     source: &Connected,
     partition: TopicPartition,
@@ -219,8 +220,8 @@ fn sample_of_response(slice: &Range<i64>, fetched: &Fetched) -> Sample {
     sample_of(slice, &batches.collect::<Vec<_>>(), aborted)
 }
 
-/// The whole slice, judged by the headers of its first batches. Without a batch it counts as full
-/// of records.
+/// Extrapolates the whole slice from the headers of its first batches. If there is no batch, the
+/// slice is assumed to have no holes.
 fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Sample {
     let (actions, _) = plan(slice.start, batches.iter().copied(), aborted);
     let mut read = Sample::default();
@@ -244,8 +245,8 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
                 let missing = offsets.saturating_sub(records);
                 read.add_records(records);
                 read.add_hole(missing);
-                // If the records are spread at random over the batch, this many of them have a hole
-                // in front.
+                // If the records are spread randomly over the batch, this many of them follow a
+                // hole.
                 let holes = records.saturating_mul(missing).checked_div(offsets);
                 let more = holes.unwrap_or(0).saturating_sub(1);
                 read.holes = read.holes.saturating_add(u64::try_from(more).unwrap_or(0));
@@ -289,7 +290,7 @@ mod tests {
     type Batch = (i64, i32, i32, i16);
 
     #[test]
-    fn a_slice_is_judged_by_its_first_batches() {
+    fn holes_in_a_slice_are_extrapolated_from_its_first_batches() {
         let open = BatchHeader::TRANSACTIONAL;
         let marker = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
         // The batches, whether their transaction is aborted, and the missing offsets and holes in
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slices_cover_a_log_once() {
+    fn slices_cover_the_log_without_gaps_or_overlap() {
         for range in [5..8, 0..80, 3..i64::MAX] {
             let mut next = range.start;
             let slices = (0..SLICES).map(|number| slice_of(&range, number));

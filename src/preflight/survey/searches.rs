@@ -1,5 +1,6 @@
-//! Searches the source partitions for control records and large batches that the destination would
-//! reject. Must not read for longer than its time limit, however large the topics are.
+//! Scans the source's unmirrored records for what a restricted destination would reject: offsets
+//! that need a control record to be filled, and batches that are too large. `check` uses this. The
+//! scan has a fixed time limit, however large the topics are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(crate) struct Results {
     pub(crate) unfinished: BTreeSet<Arc<str>>,
 }
 
-/// The copies of `deleted` topics begin again.
+/// The `deleted` topics will be mirrored from scratch, so they are scanned from their start.
 pub(crate) async fn search(
     clusters: &MirrorClusters<'_>,
     searches: &BTreeMap<Arc<str>, Search>,

@@ -1,5 +1,6 @@
-//! The state topic: its content, its errors, or the response to its creation. Must not create it: a
-//! creation is only validated.
+//! Inspects truemirror's internal state topic for `check` and `plan`. It reads the topic's content,
+//! checks the partitions and configs of an existing topic, and validates the creation of a missing
+//! one without creating it.
 
 use std::sync::Arc;
 
@@ -46,8 +47,8 @@ pub async fn of_source(state: &config::State, source: &Connected) -> Upstream {
     upstream
 }
 
-/// The errors of an existing topic with so many partitions, and its configs. Without the right to
-/// read configs there are none, as for `run`.
+/// The problems of an existing topic with this many partitions, and its configs. Without the
+/// permission to read configs, they are empty and go unchecked, as in `run`.
 pub(crate) async fn errors(
     state: &config::State,
     partitions: usize,
@@ -89,7 +90,7 @@ pub(crate) async fn errors(
     (errors, configs)
 }
 
-/// The topic that the first start of `run` would create, or the destination's refusal.
+/// The topic that the first start of `run` would create, or why the destination rejects it.
 pub(crate) async fn creation(
     state: &config::State,
     destination: &Connected,

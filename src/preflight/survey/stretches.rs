@@ -1,5 +1,10 @@
-//! Finds the prefixes, gaps and holes that a mirror has still to pass. Must not turn them into time
-//! or words: `cost` does.
+//! Finds the offset ranges without records that a mirror still has to fill or skip, so that `cost`
+//! can estimate the time. A *prefix* lies below the source's log start offset, a *gap* has expired
+//! before it was mirrored, and *holes* come from compaction or transactions.
+//!
+//! Holes in a compacted topic can be filled in *bulk*, with placeholder records that the log
+//! cleaner removes, but only up to the *horizon*: the latest timestamp at which the cleaner may
+//! compact them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -25,13 +30,13 @@ use super::samples::{self, Uncopied};
 use super::topics::{configs, with_tiered_copies};
 use super::{Connected, MirrorClusters, SurveyError};
 
-/// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a
-/// second.
+/// A topic with fewer offsets left to mirror is not sampled, because it would take about a second
+/// even if all of them were holes.
 const SAMPLED_FROM: i64 = 2_000;
 
 const HORIZONS_AT_ONCE: usize = 16;
 
-/// A stretch of one partition.
+/// A range of one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) partition: i32,
@@ -43,7 +48,7 @@ pub(super) struct Part {
     pub(super) source_offsets: i64,
 }
 
-/// The stretches of one topic.
+/// The ranges of one topic.
 #[derive(Clone, Debug)]
 pub(super) struct TopicStretches {
     pub(super) topic: Arc<str>,
@@ -53,16 +58,16 @@ pub(super) struct TopicStretches {
     /// No takeover fills a tiered copy.
     pub(super) is_tiered: bool,
     pub(super) parts: Vec<Part>,
-    /// The percentage of the offsets in front of which a bulk fill would end, by the longest
-    /// partition.
+    /// The percentage of offsets after the horizon, which a bulk fill cannot cover. It is measured
+    /// on the longest partition.
     pub(super) behind_horizon: i64,
 }
 
-/// The stretches of a mirror.
+/// The ranges of all topics of a mirror.
 #[derive(Debug, Default)]
 pub(super) struct Stretches {
     pub(super) topics: Vec<TopicStretches>,
-    /// Partitions that are left out, because a cluster does not tell their ends.
+    /// Set if partitions were omitted because their end offsets could not be read.
     pub(super) unreadable: Option<SurveyError>,
     /// Topics whose holes are left out, because no sample was read.
     pub(super) unsampled: Vec<Arc<str>>,
@@ -70,7 +75,7 @@ pub(super) struct Stretches {
 
 type EndsOf = HashMap<TopicPartition, Result<Ends, EndsError>>;
 
-/// The part of a source log that a mirror has still to pass.
+/// The part of a source log that is not mirrored yet.
 pub(super) struct UncopiedLog {
     pub(super) name: TopicPartition,
     /// The prefix or the gap before the source's log start offset.
@@ -84,7 +89,8 @@ pub(super) struct UncopiedLogs {
     pub(super) unreadable: Option<SurveyError>,
 }
 
-/// Reads the ends of all partitions of `topics`. The copies of `deleted` topics begin again.
+/// Reads the start and end offsets of all partitions of `topics`. The `deleted` topics are mirrored
+/// from scratch.
 pub(super) async fn uncopied_logs(
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],

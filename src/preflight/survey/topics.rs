@@ -1,5 +1,6 @@
-//! The topics of a mirror on both clusters, and what `run` would do with them. Must not decide:
-//! `domain::topics` does. Must not create a topic: a creation is only validated.
+//! Works out what `run` would do with each topic of a mirror: create it, keep it, skip it or reject
+//! it. It reads the configs on both clusters and applies the decisions of `domain::topics`.
+//! Creations are only validated. `check` and `plan` report the result.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -39,7 +40,7 @@ use super::defaults::destination_defaults;
 use super::restoration::{CopyConfigs, configs_of_new};
 use super::{Connected, MirrorClusters, Remedy, SurveyError};
 
-/// Topics of one DescribeConfigs.
+/// The number of topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 100;
 
 /// Creations that are validated at the same time.
@@ -64,7 +65,7 @@ pub(crate) struct Topic {
 /// The plan for a topic.
 #[derive(Debug)]
 pub(crate) enum TopicPlan {
-    /// Create and hold the topic.
+    /// Create the topic, with the config overrides for mirroring.
     Create {
         source: SourceConfigs,
         creation: Creation,
@@ -76,24 +77,24 @@ pub(crate) enum TopicPlan {
         partitions: i32,
         source: SourceConfigs,
         destination: SourceConfigs,
-        /// Recorded values that `stop` sets back, if the topic is held.
+        /// The recorded values that a switch or failover restores, if configs are overridden.
         known: Vec<ConfigChange>,
     },
     /// An operator has paused or stopped the topic: `run` leaves it alone.
     Leave(DesiredState),
-    /// It is not the turn of this mirror of a pair, for this reason.
+    /// This mirror of a pair is not replicating the topic at present, for this reason.
     StandsBy(String),
-    /// `run` would refuse the topic, because another mirror or its owner has it.
+    /// `run` would reject the topic, because another mirror or its clients are using it.
     Taken { by: TakenBy, reason: String },
-    /// `run` would refuse the topic, because the destination cannot have its partitions.
+    /// `run` would reject the topic, because the destination cannot have the same partitions.
     Unfit(String),
-    /// The destination refuses to create the topic.
+    /// The destination rejects the topic's creation.
     Uncreatable(SurveyError),
-    /// A cluster does not show the topic.
+    /// The topic cannot be described on one of the clusters.
     Unknown(SurveyError),
 }
 
-/// What keeps a mirror from beginning with a topic.
+/// What keeps a mirror from starting to mirror a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TakenBy {
     /// The mirror has copies under another prefix.
@@ -157,7 +158,7 @@ fn shown(own: &Values) -> OwnValues {
 
 pub(crate) type MirrorTopics = BTreeMap<Arc<str>, Topic>;
 
-/// The topics that `run` would copy, at the latest when it may create them.
+/// The topics that `run` would mirror, including those that it cannot create yet.
 pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
     let copied = topics.iter().filter(|(_, topic)| {
         topic.is_mirrored() || matches!(topic.plan, TopicPlan::Uncreatable(_))
@@ -258,7 +259,7 @@ pub(crate) async fn plan_topics(
             Some(Act::Copy) | None => None,
         };
 
-        // The first obstacle decides. `None` is a topic that has to be created.
+        // The first blocker decides. `None` means that the topic has to be created.
         let plan = if let Some(text) = &other_prefix {
             Some(TopicPlan::Taken {
                 reason: format!("{text}; {KEEP_PREFIX}"),
@@ -586,7 +587,7 @@ async fn create(
     })
 }
 
-/// The remedy if the destination refuses to create a topic.
+/// The remedy if the destination rejects a topic's creation.
 fn creation_remedy(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Arc<str>) -> Remedy {
     let destination = clusters.destination;
     match error.code() {

@@ -1,4 +1,6 @@
-//! The verdicts on readiness without a running process. Must not judge: `readiness` does.
+//! Produces the readiness report (the *verdict*) of each mirror when no truemirror process is
+//! available to ask. It connects to the clusters directly, reads their state topics, and runs the
+//! rules of `readiness`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +16,8 @@ use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
 use truemirror_readiness::{Depth, Inspector, Measured, Verdict};
 
-/// The verdicts on all mirrors of a file. A cluster that takes longer than `time_limit` counts as
-/// silent.
+/// The verdicts on all mirrors of a configuration. A cluster that takes longer than `time_limit`
+/// counts as unreachable.
 #[boxed]
 pub async fn of_file(config: &Config, depth: Depth, time_limit: Duration) -> Vec<Verdict> {
     let inspections = config

@@ -1,4 +1,5 @@
-//! The flags of `check` that choose its scripts. Must not make a script.
+//! The flags of `truemirror check` that control the generated `kafka-acls.sh` scripts (`--grants`,
+//! `--for`, `--side` and others), and the options that they resolve to.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
@@ -56,7 +57,7 @@ fn principal(text: &str) -> Result<String, &'static str> {
 #[error("--side {0}: expected source, destination, or a cluster name if there is only one mirror")]
 pub struct UnknownSide(String);
 
-/// Which scripts to make.
+/// Which scripts to generate.
 #[derive(Clone, Debug, Default)]
 pub struct GrantOptions {
     pub(super) extras: Extras,
@@ -67,14 +68,14 @@ pub struct GrantOptions {
     pub(super) principal: Option<String>,
     pub(super) admin_file: Option<String>,
     pub(super) is_for_strimzi: bool,
-    /// `--for switch` was given, as in the steps of `init --migration`. A pair alone does not set
-    /// it.
+    /// `--for switch` was given explicitly, as in the steps that `init --migration` prints. It is
+    /// not implied by a pair.
     pub(super) is_for_migration: bool,
 }
 
 impl GrantOptions {
-    /// With the file of a pair, `other_site` is its configuration at the other site. A pair needs
-    /// all rights. Ignores the name of a cluster in `--side`.
+    /// For a pair, `other_site` is the configuration of the other site. A pair needs all
+    /// permissions. A cluster name in `--side` is ignored.
     pub fn new(flags: &GrantFlags, other_site: Option<&Config>) -> Self {
         let is_for = |work| other_site.is_some() || flags.work.contains(&work);
         let extras = Extras {

@@ -1,4 +1,7 @@
-//! One script for each cluster that grants all rights of a configuration. Must not run it.
+//! Generates, for each cluster, a script of `kafka-acls.sh` commands that grants truemirror the
+//! permissions that its configuration needs. `check --grants` prints the full scripts, and plain
+//! `check` prints one for each cluster where a permission is missing. The scripts are never run
+//! here.
 
 mod flags;
 mod needed;
@@ -47,7 +50,7 @@ pub(super) struct Script {
     /// The remedy that runs the script with one command, if there is one.
     #[serde(skip)]
     pub(super) shortcut: Option<String>,
-    /// The script has the permissions for drills, switches, replays and failback.
+    /// The script includes the permissions for drills, switches, replays and failback.
     #[serde(skip)]
     pub(super) is_complete: bool,
     /// The script replaces all individual grant commands for this principal and cluster.
@@ -89,8 +92,9 @@ impl Script {
     }
 }
 
-/// Programs pipe the script into a shell, so its default stays the released one, which is named
-/// after the address. The file that `init` asks for is used if only that one exists.
+/// Automation pipes the script into a shell, so the default file name stays as released: it is
+/// derived from the address. The file that `init` asks for is used if it is the only one that
+/// exists.
 fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
     if options.admin_file.is_some() {
         return options.admin_file.clone();
@@ -106,15 +110,15 @@ fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
     })
 }
 
-/// The command for the credentials of a takeover at the controllers, if that is another principal.
+/// The grant for the principal that a takeover uses on the controllers, if it is a different one.
 fn grant_at_controllers(
     config: &Config,
     account: &Account<'_>,
     options: &GrantOptions,
 ) -> Option<String> {
     let security = &config.destination.takeover.as_ref()?.security;
-    // If the controllers' listener has no login, the brokers are anonymous there too, so the
-    // anonymous user already has the right to join.
+    // If the controller listener has no authentication, the brokers are anonymous there too, so the
+    // anonymous user is already allowed to join.
     if account.endpoint.side != Side::Destination || security.principal() == "User:ANONYMOUS" {
         return None;
     }
@@ -131,7 +135,7 @@ fn grant_at_controllers(
 }
 
 impl fmt::Display for Script {
-    /// A heading that a shell takes for a comment, and the commands.
+    /// A heading in the form of shell comments, followed by the commands.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = &self.cluster;
         write!(
@@ -166,8 +170,8 @@ fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r
     Some(connected)
 }
 
-/// The scripts below the table of `check`. A cluster that lacks nothing gets none: with
-/// `allow.everyone.if.no.acl.found=true`, new ACLs would lock out its other clients.
+/// The scripts printed below the table of `check`. A cluster where nothing is missing gets none,
+/// because with `allow.everyone.if.no.acl.found=true` new ACLs would lock out its other clients.
 pub(super) async fn lacking(
     sites: &Sites,
     options: &GrantOptions,
@@ -182,7 +186,7 @@ pub(super) async fn lacking(
     }
 
     for mut account in accounts(config, options.extras, reached) {
-        // With IAM there are no commands, and the rows name the missing rights.
+        // IAM has no ACL commands, and the rows already name the missing permissions.
         if !account.tools().has_iam()
             && let Some(connected) = connection(reached, &account)
         {
@@ -209,7 +213,7 @@ fn shortcut(sites: &Sites, account: &Account<'_>, options: &GrantOptions) -> Opt
         return None;
     }
 
-    // `--side` takes "source" and "destination" for sides, whichever cluster has such a name.
+    // `--side` always reads "source" and "destination" as sides, even if a cluster has that name.
     let is_side = |name: &str| Side::BOTH.iter().any(|side| side.to_string() == name);
     let name = account.endpoint.name.filter(|name| !is_side(name));
     let side = name.map_or_else(|| account.endpoint.side.to_string(), quoted);
@@ -243,7 +247,7 @@ pub struct Grants {
     pub notes: Vec<String>,
 }
 
-/// The note that stands in place of the script of a cluster with IAM.
+/// The note printed instead of a script for a cluster that uses IAM.
 fn policy_note(cluster: &str, rights: &[String]) -> String {
     format!(
         "{cluster} uses IAM, so grant the permissions in a policy instead. Allow \
@@ -254,8 +258,8 @@ fn policy_note(cluster: &str, rights: &[String]) -> String {
     )
 }
 
-/// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log
-/// in.
+/// The complete scripts. No cluster has to respond, so this also works before truemirror can
+/// authenticate.
 #[boxed]
 pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     let mut reached = Vec::new();
@@ -327,8 +331,8 @@ async fn reveal_all_topics(
     lines.map(|line| format!("# {line}")).collect()
 }
 
-/// Leaves out the permissions that the cluster cannot take as ACLs, or not without harm. Returns
-/// the note about that.
+/// Drops the permissions that the cluster cannot accept as ACLs, or that would lock out other
+/// clients. Returns a note that explains this.
 async fn fit_to_cluster(connected: &Connected, account: &mut Account<'_>) -> Option<String> {
     let cluster = account.cluster();
     match observed::acl_support(connected).await {

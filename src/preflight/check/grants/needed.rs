@@ -1,5 +1,6 @@
-//! Applies the table of rights to a configuration. Must not send requests, nor depend on the topics
-//! and groups that exist: a principal without rights sees none.
+//! Works out which permissions a configuration needs on each cluster, by applying the permissions
+//! table to its settings and patterns. It sends no requests and ignores which topics and groups
+//! exist, because a principal without permissions cannot see any.
 
 use truemirror_config::{Config, Mirror, Scope};
 use truemirror_domain::address::Address;
@@ -14,25 +15,27 @@ use truemirror_kafka::cluster::tools::{Tools, quoted};
 use super::rights::{Kind, Rights};
 use super::table::{RIGHTS, Resource, When};
 
-/// The name of a rescue topic begins with at least so many characters of its topic's name.
+/// The name of a rescue topic keeps at least this many characters of the original topic's name.
 const KEPT_IN_RESCUE_NAME: usize = 200;
 
-/// The Kafka version of a cluster, as far as rights depend on it.
+/// A cluster's Kafka version, as far as it affects permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Version {
     /// WriteTxnMarkers needs ClusterAction.
     Before3_8,
-    /// Groups have no configs, and `kafka-acls.sh` refuses a command that grants rights on them.
+    /// Groups have no configs, and `kafka-acls.sh` rejects a command that grants permissions on
+    /// them.
     Before4,
     #[default]
     Current,
 }
 
-/// Work beside the mirrors of the configuration.
+/// Operations that need permissions beyond those for mirroring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Extras {
     pub(super) drill: bool,
-    /// The configuration that `truemirror reverse` prints, and the first direction after it.
+    /// Mirroring in reverse, with the configuration that `truemirror reverse` prints, and then in
+    /// the original direction again.
     pub(super) failback: bool,
     /// `truemirror switch --fence --raise-epochs`, and the hand-over of its write fence.
     pub(super) switch: bool,
@@ -42,7 +45,7 @@ pub(super) struct Extras {
     pub(super) back_takes_over: bool,
 }
 
-/// Our principal on one cluster.
+/// truemirror's principal on one cluster, and the permissions that it needs there.
 pub(super) struct Account<'c> {
     pub(super) endpoint: Endpoint<'c>,
     pub(super) rights: Rights,
@@ -63,8 +66,8 @@ impl Account<'_> {
     }
 }
 
-/// The rights on each source, and then on the destination. Mirrors with the same source and login
-/// share an account.
+/// The permissions on each source, followed by those on the destination. Mirrors with the same
+/// source and credentials share an account.
 pub(super) fn needed<'c>(
     config: &'c Config,
     extras: Extras,
@@ -254,7 +257,7 @@ mod tests {
         accounts.iter().map(of_account).collect()
     }
 
-    /// The same for the keys of `[mirror.topics]` and more tables, in short words.
+    /// Like `commands`, but abbreviated. `more` continues the `[mirror.topics]` section.
     fn short(more: &str, extras: Extras, version: Version) -> Vec<Vec<String>> {
         let mut all = commands(&format!("{CONFIG}{more}"), extras, version);
         for command in all.iter_mut().flatten() {
@@ -268,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documented_script_is_that_of_a_minimal_configuration() {
+    fn the_documented_script_matches_a_minimal_configuration() {
         let page = std::fs::read_to_string("../../docs/reference/permissions.md").unwrap();
         let documented = ["$SOURCE", "$DESTINATION"].map(|server| {
             let start = format!(
@@ -307,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_way_back_both_clusters_are_destinations_with_rescue_topics() {
+    fn failback_grants_destination_and_rescue_permissions_on_both_clusters() {
         let more = "include = [\"t\", \"p-.*\"]\n[mirror.groups]\ninclude = [\"g-.*\"]\n";
         let failback = Extras {
             failback: true,
@@ -328,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_changes_acls_on_both_clusters_and_reads_both_state_topics() {
+    fn a_switch_needs_to_alter_acls_and_read_the_state_topic_on_both_clusters() {
         let switch = Extras {
             switch: true,
             ..Extras::default()
@@ -350,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_writes_transactions_at_either_cluster() {
+    fn a_replay_needs_transactional_write_permissions_on_both_clusters() {
         let replay = Extras {
             replay: true,
             ..Extras::default()
@@ -375,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn each_setting_and_version_adds_only_its_rights() {
+    fn each_setting_and_version_adds_only_its_own_permissions() {
         use Version::{Before3_8, Before4, Current};
         let base = short(NO_GROUPS, Extras::default(), Current).concat();
         let groups = "include = [\"t\"]\n[mirror.groups]\ninclude = [\"g\"]\n";
@@ -427,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_with_a_prefix_may_commit_in_the_originals_of_the_destination() {
+    fn offset_sync_with_a_topic_prefix_needs_read_on_the_unprefixed_topics() {
         let has_right = |groups: &str| {
             let more = format!("include = [\"t\"]\nprefix = \"a.\"\n[mirror.groups]\n{groups}");
             let scripts = short(&more, Extras::default(), Version::Current);
@@ -437,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn mirrors_of_one_source_share_a_script() {
+    fn mirrors_with_the_same_source_share_a_script() {
         let mirror = |name: &str, server: &str| {
             format!(
                 "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = \
@@ -458,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_no_topic_can_match_gets_no_rights() {
+    fn a_pattern_that_no_topic_can_match_gets_no_permissions() {
         let odd = NO_GROUPS.replace("\"t\"", "\"t\", \"[*]\", \"a b.*\"");
         let [found, wanted] =
             [odd.as_str(), NO_GROUPS].map(|more| short(more, Extras::default(), Version::Current));

@@ -1,5 +1,6 @@
-//! Reads the version, the authorizer and the present rights of a cluster, on which its script
-//! depends. Must not decide which rights are needed.
+//! Reads the facts about a cluster that shape its `kafka-acls.sh` script: its Kafka version,
+//! whether it has an authorizer, whether it is open by default (`allow.everyone.if.no.acl.found`),
+//! and which of the needed permissions are missing.
 
 use std::collections::BTreeMap;
 use std::slice::from_ref;
@@ -39,7 +40,7 @@ pub(super) fn version(connected: &Connected) -> Version {
     versions.min().unwrap_or_default()
 }
 
-/// Kafka's tool fails on a cluster without ACLs.
+/// Whether the cluster supports ACLs. If it does not, `kafka-acls.sh` would fail.
 pub(super) async fn acl_support(connected: &Connected) -> AclSupport {
     match connected.any().await {
         Ok(connection) => acls::acl_support(&connection, connected.time_limit).await,
@@ -47,15 +48,15 @@ pub(super) async fn acl_support(connected: &Connected) -> AclSupport {
     }
 }
 
-/// If the ACLs are hidden, a grant for all groups can make a closed cluster look open. Its script
-/// then has the missing permissions, which reveal the ACLs.
+/// If truemirror cannot read the ACLs, a grant on all groups can make a deny-by-default cluster
+/// look open. Its script then grants just the missing permissions, which make the ACLs readable.
 pub(super) async fn default_access(connected: &Connected) -> DefaultAccess {
     let rules = connected.acls().await.ok().flatten().unwrap_or_default();
     let access = connected.reader().default_access(&Acls::new(&rules)).await;
     access.unwrap_or(DefaultAccess::Unknown)
 }
 
-/// True if an ACL for all topics is proved to lock nobody out.
+/// True if it is certain that an ACL on all topics would lock nobody out.
 pub(super) async fn are_topics_closed(connected: &Connected) -> bool {
     let Ok(connection) = connected.any().await else {
         return false;
@@ -69,8 +70,8 @@ pub(super) async fn are_topics_closed(connected: &Connected) -> bool {
         || default_access(connected).await == DefaultAccess::Closed
 }
 
-/// The allowed operations of each topic or group, one bit per code. Leaves out the names for which
-/// no broker tells them.
+/// The authorized operations of each topic or group, one bit per operation code. Names for which no
+/// broker reports them are omitted.
 pub(in crate::check) async fn allowed_operations(
     connected: &Connected,
     kind: Kind,
@@ -84,7 +85,8 @@ pub(in crate::check) async fn allowed_operations(
             .map_err(unanswered);
     }
 
-    // Every broker shows a missing Describe, and the coordinator all operations.
+    // Any broker reveals a missing Describe, but only the group's coordinator reports all
+    // operations.
     let describe = |connection| describe_groups(connection, names, connected.time_limit);
     let mut by_group = BTreeMap::new();
     for (_, response) in connected.on_each_broker(describe).await {
@@ -100,7 +102,7 @@ pub(in crate::check) async fn allowed_operations(
     Ok(by_group)
 }
 
-/// The rights that the cluster shows to be missing.
+/// The permissions that the cluster reports as missing.
 pub(super) async fn missing(connected: &Connected, rights: &Rights) -> Rights {
     let mut missing = Rights::default();
     find_on_topics(connected, &rights.of(Kind::Topic), &mut missing).await;
@@ -135,7 +137,7 @@ async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mu
     let rights = allowed_operations(connected, Kind::Topic, &names).await;
     let mut rights = rights.unwrap_or_default();
 
-    // A write fence hides Write, and no grant helps against it.
+    // A write fence (a Deny ACL) masks Write, and no grant can override it.
     if rights.values().any(|bits| lacks(*bits, WRITE)) {
         let like = rule(&"".into());
         let fences = acls::describe_acls_like(&connection, &like, true, connected.time_limit).await;

@@ -1,5 +1,5 @@
-//! A set of rights on one cluster, as commands, as Strimzi's ACLs and in words. Must not decide
-//! which rights are needed.
+//! A set of permissions on one cluster. It can be rendered as `kafka-acls.sh` commands, as the ACLs
+//! of a Strimzi `KafkaUser`, or as prose.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -104,7 +104,8 @@ impl Rights {
         texts
     }
 
-    /// The rights in a few words: each of them if they are few, else the kinds of their resources.
+    /// A short description: the permissions themselves if they are few, otherwise their resource
+    /// types.
     pub(in crate::check) fn summary(&self) -> String {
         const LONGEST_LIST: usize = 80;
         let list = self.in_words().join(" and ");
@@ -123,7 +124,7 @@ impl Rights {
         format!("permissions on {}", kinds.join(", on "))
     }
 
-    /// The part of a `KafkaUser` that grants these rights, as YAML.
+    /// The part of a `KafkaUser` that grants these permissions, as YAML.
     pub(super) fn strimzi_spec(&self) -> String {
         let mut yaml = "spec:\n  authorization:\n    type: simple\n    acls:".to_owned();
         for ((kind, scope), bits) in self.essential() {

@@ -1,5 +1,7 @@
-//! The table of all rights. `check --grants` reads it, and `tests/repository/packaging/generated.rs`
-//! writes the tables of the manual and of the Helm chart from it. Must not know a configuration.
+//! The table of all ACL permissions that truemirror can need: for each feature, the operations on
+//! each resource of the source and the destination. `check --grants` applies it to a configuration,
+//! and `tests/repository/packaging/generated.rs` generates the tables in the manual and the Helm
+//! chart from it.
 
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{
@@ -7,7 +9,7 @@ use truemirror_kafka::admin::permissions::{
     IDEMPOTENT_WRITE, ORIGINAL, Operation, READ, WRITE,
 };
 
-/// The operations that a mirror needs on a resource, at each of its clusters.
+/// The operations that a mirror needs on a resource, on each of its clusters.
 #[derive(Clone, Copy, Debug)]
 pub struct Right {
     pub when: When,
@@ -33,7 +35,7 @@ pub(in crate::check) fn required(when: When, on: Resource, side: Side) -> Vec<Op
     rows.flat_map(|right| right.at(side)).copied().collect()
 }
 
-/// The work that needs a right.
+/// The condition under which a permission is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     Always,
@@ -41,19 +43,19 @@ pub enum When {
     Markers,
     /// Control records before Kafka 3.8.
     OldMarkers,
-    /// Groups have configs at the source.
+    /// The source supports group configs.
     SourceGroupConfigs,
-    /// Groups have configs at both clusters.
+    /// Both clusters support group configs.
     GroupConfigs,
     /// The mirror creates ACLs.
     Acls,
     Quotas,
-    /// The mirror has a prefix, and copies commits.
+    /// The mirror has a topic prefix and syncs consumer offsets.
     CarriedCommits,
     Pair,
     /// The clients of a pair have one bootstrap address.
     SharedAddress,
-    /// A truncation or a recreation. Each way back can need one.
+    /// A diverged topic may be truncated or recreated, which any failback can require.
     Repair,
     Rescue,
     Recreation,
@@ -63,14 +65,14 @@ pub enum When {
     Switch,
     Replay,
     Drill,
-    /// The drill of a mirror that copies commits.
+    /// A drill of a mirror that syncs consumer offsets.
     DrillCommits,
 }
 
 /// Resources by their role. The configuration gives their names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource {
-    /// The mirrored topics, with the prefix at the destination.
+    /// The mirrored topics, including the topic prefix on the destination.
     Topics,
     /// The mirrored topics without the prefix.
     Originals,
@@ -79,7 +81,7 @@ pub enum Resource {
     ReplayJournal,
     DrillTopics,
     AllTopics,
-    /// The groups whose offsets are copied.
+    /// The groups whose offsets are synced.
     Groups,
     /// The group of truemirror's processes.
     OwnGroup,
@@ -90,7 +92,7 @@ pub enum Resource {
     Cluster,
 }
 
-/// On a topic that truemirror creates for itself.
+/// The operations needed on a topic that truemirror creates for itself.
 const OWN_TOPIC: &[Operation] = &[CREATE, WRITE, READ, DESCRIBE];
 
 /// A mirror needs all rows that apply to it.
@@ -101,8 +103,8 @@ pub const RIGHTS: &[Right] = &[
         source: ORIGINAL,
         destination: COPY,
     },
-    // The source may be a destination too, now or after a failback. Without this right it hides its
-    // state topic.
+    // The source may also be a destination, now or after a failback. Without this permission, its
+    // state topic is invisible.
     Right {
         when: When::Always,
         on: Resource::StateTopic,
@@ -166,15 +168,16 @@ pub const RIGHTS: &[Right] = &[
         source: &[DESCRIBE_CONFIGS],
         destination: &[ALTER_CONFIGS],
     },
-    // A commit that is carried from a copy at the source needs Read on its original. The other
-    // direction has a configuration of its own, which mostly has the same patterns.
+    // Syncing an offset from a mirrored topic on the source back to the original topic needs Read
+    // on the original. The other direction has its own configuration, usually with the same
+    // patterns.
     Right {
         when: When::CarriedCommits,
         on: Resource::Originals,
         source: &[],
         destination: &[READ],
     },
-    // A pair removes the copied commits of a deleted group.
+    // A pair removes the synced offsets of a deleted group.
     Right {
         when: When::Pair,
         on: Resource::Groups,
@@ -210,7 +213,7 @@ pub const RIGHTS: &[Right] = &[
         source: &[],
         destination: OWN_TOPIC,
     },
-    // Before a deletion truemirror validates the new topic under such a name.
+    // Before deleting a topic, truemirror validates its replacement under such a name.
     Right {
         when: When::Recreation,
         on: Resource::RescueTopics,
@@ -224,7 +227,7 @@ pub const RIGHTS: &[Right] = &[
         source: &[],
         destination: &[CREATE, WRITE, READ, DELETE, DESCRIBE],
     },
-    // A copy stays while any group uses it.
+    // The copy of a deleted topic is kept while any group uses it.
     Right {
         when: When::KeepDeleted,
         on: Resource::AllGroups,
@@ -245,7 +248,8 @@ pub const RIGHTS: &[Right] = &[
         source: &[],
         destination: &[DESCRIBE],
     },
-    // A switch sets the write fence and raises epochs by elections. Its way back replaces the ACLs.
+    // A switch sets the write fence and raises leader epochs through elections. The failback
+    // replaces the ACLs.
     Right {
         when: When::Switch,
         on: Resource::Cluster,
@@ -265,7 +269,7 @@ pub const RIGHTS: &[Right] = &[
         source: &[WRITE],
         destination: &[],
     },
-    // The rescue topics can be from a time with another policy.
+    // Rescue topics may be left from a time when the policy was different.
     Right {
         when: When::Replay,
         on: Resource::RescueTopics,

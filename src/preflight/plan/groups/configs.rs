@@ -1,4 +1,5 @@
-//! The configs of groups that `run` would change. Must not choose them: `domain::job_steps` does.
+//! The part of `truemirror plan` that lists the group configs that `run` would set or remove on the
+//! destination. `domain::job_steps` chooses them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! The offsets and configs of groups that `run` would change. Must not change a group.
+//! The part of `truemirror plan` that covers consumer groups: the offsets and group configs that
+//! `run` would change on the destination, including the offsets that it would reset when it repairs
+//! a diverged topic.
 
 mod configs;
 mod offsets;
@@ -32,7 +34,7 @@ pub(super) async fn rows(
     rows
 }
 
-/// Says in the row of each group where it goes on after the repairs.
+/// Adds to each group's row where the group resumes after the repairs.
 fn add_moved_groups(clusters: &MirrorClusters<'_>, moved: &MovedGroups, rows: &mut Vec<Row>) {
     let mut without_row = moved.places.clone();
     let words = |places: &[String]| {
@@ -72,7 +74,8 @@ fn add_moved_groups(clusters: &MirrorClusters<'_>, moved: &MovedGroups, rows: &m
     }
 }
 
-/// The `continued` topics whose commits at the destination `run` inherits. They have no new ends.
+/// The `continued` topics whose existing consumer offsets on the destination `run` treats as its
+/// own, and may therefore rewind. They are not truncated, so they have no new end offsets.
 async fn inheriting_topics(
     clusters: &MirrorClusters<'_>,
     mut continued: Vec<Arc<str>>,

@@ -1,6 +1,9 @@
-//! The group offsets that `run` would commit, one row for each group. Must not choose them:
-//! `domain::groups` does. Must not send FindCoordinator, which makes brokers create
-//! `__consumer_offsets`: every broker lists the groups that it coordinates.
+//! The part of `truemirror plan` that lists the consumer offsets that `run` would commit on the
+//! destination, one row per group. `domain::groups` chooses the offsets. `run` rewinds only offsets
+//! that it committed itself or has *inherited*, by taking over an existing topic.
+//!
+//! Each broker is asked for the groups that it coordinates, because FindCoordinator would make the
+//! brokers create `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +46,7 @@ struct DestinationGroup {
     offsets: GroupOffsets,
 }
 
-/// The known facts about the commits at the destination.
+/// What is known about the committed offsets on the destination.
 struct Commits {
     /// The name of the destination.
     cluster: String,
@@ -53,14 +56,14 @@ struct Commits {
 }
 
 impl Commits {
-    /// True if `run` may lower this commit.
+    /// True if `run` may rewind this committed offset.
     fn may_lower(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         let own = own_commits(&self.records, &name.topic, group);
         self.inherited.contains_key(&name.topic)
             || own.is_some_and(|own| own.has(name.partition, offset))
     }
 
-    /// True if `run` moves the group back from this offset, because the records in front of it are
+    /// True if `run` would rewind the group from this offset, because the records before it are
     /// gone.
     fn goes_back(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         let own = own_commits(&self.records, &name.topic, group);
@@ -74,9 +77,9 @@ impl Commits {
     }
 }
 
-/// One row for each group whose offsets differ from the source's, or that must go back. `inherited`
-/// has the topics whose commits `run` inherits, with the new ends of their partitions. `run`
-/// deletes the topics in `deleted`.
+/// One row for each group whose offsets differ from the source's or must be rewound. `inherited`
+/// holds the topics whose offsets `run` inherits, with the new end offsets of their partitions.
+/// `deleted` holds the topics that `run` would delete.
 pub(super) async fn rows(
     clusters: &MirrorClusters<'_>,
     topics: &MirrorTopics,
@@ -149,7 +152,7 @@ pub(super) async fn rows(
     for offsets in groups.values_mut() {
         offsets.retain(|name, _| logs.contains_key(name) || copies.binary_search(name).is_err());
     }
-    // A group that only the destination has may still have to go back.
+    // A group that exists only on the destination may still have to be rewound.
     for (name, group) in &destination_groups {
         if group.offsets.is_ok() {
             groups.entry(Arc::clone(name)).or_default();
@@ -169,8 +172,9 @@ pub(super) async fn rows(
     rows
 }
 
-/// The sorted partitions whose ends matter: those with a commit at the source, and those of
-/// inherited topics with a commit at the destination. Each has a copy that `run` keeps.
+/// The sorted partitions whose end offsets matter: those with a committed offset on the source, and
+/// those of inherited topics with one on the destination. All of them exist on the destination, and
+/// `run` keeps them.
 fn existing_copies(
     clusters: &MirrorClusters<'_>,
     at_source: &BTreeMap<Arc<str>, Offsets>,
@@ -296,8 +300,8 @@ async fn at_destination(
     })
 }
 
-/// The row of one group; `None` if the destination has all its offsets. A copy that does not
-/// exist yet counts as if it had all records.
+/// The row for one group; `None` if the destination already has all its offsets. A partition that
+/// does not exist there yet is treated as fully mirrored.
 fn group_row(
     mirror: &str,
     group: &Arc<str>,
@@ -399,9 +403,9 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_one_row_with_committed_limited_and_kept_offsets() {
+    fn a_group_gets_one_row_that_counts_committed_capped_and_kept_offsets() {
         type Case<'a> = (&'a str, &'a [i64], Option<(&'a str, &'a [i64])>, &'a str);
-        // Copies of the partitions 0 and 1 are there, and hold 100 offsets.
+        // Partitions 0 and 1 exist on the destination, and end at offset 100.
         let logs: Logs = (0..2)
             .map(|partition| (TopicPartition::new("t", partition), 0..=100))
             .collect();
