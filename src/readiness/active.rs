@@ -1,5 +1,6 @@
-//! The response of `/api/v1/active`, which `truemirror follow` reads. Must not decide the answer:
-//! `domain::failback::active` does.
+//! The JSON response of `/api/v1/active`, which tells `truemirror follow` and other tools which
+//! cluster of a pair the clients should use. `domain::failback::active` decides the answer. Its
+//! *generation* orders the responses of the two sites.
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::failback::active::{Answer, State, Unknown};

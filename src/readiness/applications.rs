@@ -1,5 +1,6 @@
-//! The topics and groups of a mirror, and the cluster on which each of them works. Their JSON is
-//! the output of `describe --groups --json` and of `/api/v1/applications`. Must not make a finding.
+//! The JSON output of `describe --groups --json` and `/api/v1/applications`: a mirror's topics and
+//! consumer groups, and the cluster on which each is currently active. `rules::applications` fills
+//! it in.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ pub struct Applications {
     pub topics: Vec<MirroredTopic>,
     /// The selected groups that read one of `topics`.
     pub groups: Vec<Group>,
-    /// The sets of several topics that should move together.
+    /// Sets of two or more topics that should move together.
     pub sets: Vec<Vec<String>>,
-    /// Why groups may be missing.
+    /// Why the list of groups may be incomplete.
     pub errors: Vec<String>,
 }
 
@@ -36,8 +37,8 @@ pub struct MirroredTopic {
 #[serde(default)]
 pub struct Group {
     pub name: String,
-    /// By each cluster on which the group has members. The list is empty for a share group or a
-    /// streams group.
+    /// Keyed by each cluster on which the group has members. The list is empty for a share group or
+    /// a streams group.
     pub members: BTreeMap<String, Vec<GroupMember>>,
     pub topics: Vec<ConsumedTopic>,
 }
@@ -49,13 +50,15 @@ pub struct GroupMember {
     pub host: String,
 }
 
-/// A topic of a group. It has only its name unless it is mirrored and has an active cluster.
+/// A topic that a group consumes. Only `name` is set unless the topic is mirrored and has an active
+/// cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumedTopic {
     pub name: String,
     pub active: Option<String>,
-    /// This and the next fields are those of `GroupPosition`.
+    /// The cluster on which the group consumes the topic. This and the following fields come from
+    /// `GroupPosition`.
     pub reads_on: Option<String>,
     pub lag: Option<i64>,
     pub behind: Option<i64>,

@@ -1,20 +1,21 @@
-//! How much an inspection reads.
+//! How thorough a readiness check (an *inspection*) is, from no requests at all to reading every
+//! consumer group. Frequent callers such as the status page use a cheaper depth than a switch.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
-/// How much an inspection asks the clusters. Each depth includes the earlier ones.
+/// How much an inspection reads from the clusters. Each depth includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Depth {
     /// No request.
     Names,
-    /// Whether the clusters answer, and their processes.
+    /// Whether the clusters respond, and which truemirror processes run there.
     Contact,
-    /// Obstacles and tasks.
+    /// Blockers and required actions.
     Findings,
-    /// The ends of all logs, for the loss of a failover.
+    /// The end offsets of all logs, to estimate what a failover would lose.
     Lag,
     /// The offsets of all selected groups of this site's mirror, before a switch.
     Switch,
@@ -23,7 +24,7 @@ pub enum Depth {
 }
 
 impl Depth {
-    /// An unknown number asks for the whole inspection.
+    /// An unknown depth in the request is treated as a full inspection.
     pub fn of(request: &DescribeReadinessRequest) -> Self {
         match request.depth {
             0 => Self::Names,

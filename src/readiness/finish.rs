@@ -1,4 +1,5 @@
-//! The request and the report of `truemirror finish`, as plain values.
+//! The request and the report of `truemirror finish`, which completes a migration by permanently
+//! ending the mirroring of topics that have been switched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl FinishScope {
 pub struct FinishReport {
     /// The selected topics, by the cluster that stays active.
     pub active: BTreeMap<String, Vec<String>>,
-    /// An earlier command has recorded all of them.
+    /// An earlier `finish` has already recorded all selected topics.
     pub is_recorded: bool,
     pub blockers: Vec<Finding>,
     pub warnings: Vec<Finding>,
@@ -40,7 +41,7 @@ pub struct FinishReport {
     /// A shell script that removes truemirror's topics, groups and ACLs from both clusters. It is
     /// empty until the finish is complete.
     pub leftovers: String,
-    /// The topics that the command records. They do not leave the process.
+    /// The topics that the command records as finished. They are not part of the JSON.
     #[serde(skip)]
     pub finished: Finished,
 }

@@ -1,4 +1,6 @@
-//! The entry point of each report: reads the facts, and then applies the rules to them.
+//! `Inspector` is the entry point for all reports on a mirror: its readiness for a switch or
+//! failover (the *verdict*), its applications, and whether a migration can be finished. Each report
+//! first reads facts from the clusters, and then applies pure rules to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +31,7 @@ use crate::rules::mirror::inspect;
 use crate::rules::topics::TopicSurvey;
 use crate::verdict::{Finding, Verdict};
 
-/// The time limit of each read for `finish`. All reads must fit into a forwarded call.
+/// The timeout of each request for `finish`. All of them must fit into one forwarded call.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Inspects one mirror and its pair.
@@ -81,7 +83,8 @@ impl Inspector {
         topic_directions(&self.connections.states, mirror, plan)
     }
 
-    /// The time in which the jobs remove any difference: two rounds, and the wait of an offset.
+    /// The time within which the sync jobs should resolve any difference: two sync intervals, plus
+    /// the longest wait of a consumer offset.
     pub fn grace_period(&self) -> Duration {
         let mirror = &self.setup.mirror;
         let round = mirror.groups.interval.max(mirror.metadata_refresh_interval);
@@ -90,8 +93,8 @@ impl Inspector {
             .saturating_add(mirror.groups.max_wait)
     }
 
-    /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at
-    /// most `time_limit`.
+    /// The verdict on the mirror, followed by that on the opposite mirror of its pair. Each step
+    /// waits at most `time_limit` for a cluster.
     #[truemirror_host::boxed]
     pub async fn inspect(
         &self,

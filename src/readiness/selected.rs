@@ -1,5 +1,5 @@
-//! The part of a report that concerns a command for some topics of a mirror. Must not ask a
-//! cluster.
+//! Narrows a readiness report to the topics that a command selects, and derives from it whether a
+//! switch of those topics may proceed. It sends no requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ impl Report {
         verdicts.any(|verdict| verdict.mirror == mirror && verdict.has(Code::SwitchRuns))
     }
 
-    /// The findings about the selected topics of a mirror. Those of its pair are at most tasks,
-    /// unless their topics have no direction. While a switch runs, all are at most tasks.
+    /// The findings about the selected topics of a mirror. Those of the opposite mirror are
+    /// downgraded so that they do not block, unless their topics have no direction. While a switch
+    /// is running, all of them are downgraded.
     pub fn into_findings(self, mirror: &str, is_selected: impl Fn(&str) -> bool) -> Vec<Finding> {
         let mut selected = Vec::new();
         let is_switch_running = self.switch_runs(mirror);
@@ -52,13 +53,13 @@ pub struct SwitchVerdict {
     pub due: BTreeSet<Arc<str>>,
     /// The number of topics that the switch leaves on the source.
     pub staying: usize,
-    /// False if an earlier switch can have moved the clients already.
+    /// False if an earlier switch may already have moved the clients.
     pub is_source_active: bool,
-    /// The switch of an earlier command runs.
+    /// A switch started by an earlier command is still running.
     pub switch_runs: bool,
     /// See [`crate::Verdict::fences_source`].
     pub fences_source: Option<bool>,
-    /// Groups have gone on reading selected topics on the source after their move.
+    /// Groups have kept consuming selected topics on the source since those topics moved.
     pub carries_offsets: bool,
 }
 
@@ -86,7 +87,7 @@ impl SwitchVerdict {
             .any(|finding| finding.is(Code::OffsetsLeftBehind));
         findings.retain(|finding| !finding.is(Code::OffsetsLeftBehind));
 
-        // A switch waits for all records, so no commit is ahead of them afterwards.
+        // A switch waits for all records, so no consumer offset is ahead of them afterward.
         findings.retain(|finding| !finding.is(Code::CommitsAhead));
 
         // No switch changes these ACLs and copies, and `status` lists them.
@@ -101,7 +102,7 @@ impl SwitchVerdict {
             finding.severity = finding.severity.max(Severity::Wait);
         }
 
-        // A repeated command must learn that its switch is done.
+        // When the command is repeated, it must be able to report that its switch is done.
         if due.is_empty() {
             for finding in &mut findings {
                 if finding.is(Code::PathBroken) {
@@ -121,7 +122,7 @@ impl SwitchVerdict {
         }
     }
 
-    /// Applies `--ignore-rights`: missing rights become warnings.
+    /// Applies `--ignore-rights`: missing permissions become warnings.
     pub fn ignore_rights(&mut self) {
         for finding in &mut self.findings {
             if finding.is(Code::RightsMissing) || finding.is(Code::AccessRevoked) {

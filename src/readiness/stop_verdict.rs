@@ -1,4 +1,6 @@
-//! The part of a report that concerns a failover of some topics. Must not ask a cluster.
+//! Extracts from a readiness report what matters for a failover of the selected topics: what may be
+//! lost, and whether the source is still reachable. A *stop* is the step of a failover that ends
+//! mirroring and makes the topics writable. This sends no requests.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +8,11 @@ use truemirror_domain::reasons::Code;
 
 use crate::verdict::{ClusterState, Finding, Report};
 
-/// The contact to the cluster that a failover leaves.
+/// Whether the cluster that a failover moves away from can be reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SourceContact {
     Answers,
-    /// A broker lives, but a login, TLS or a quota is in the way.
+    /// A broker is up, but authentication, TLS or a quota blocks the connection.
     Hindered,
     Silent,
     #[default]
@@ -31,8 +33,8 @@ impl SourceContact {
 /// The part of the verdict that concerns a stop.
 #[derive(Debug, Default)]
 pub struct StopVerdict {
-    /// The findings about records and topics that the stop leaves behind. The stop has its own
-    /// words for a dead source.
+    /// The findings about records and topics that the stop leaves behind. A dead source is reported
+    /// by the stop itself.
     pub losses: Vec<Finding>,
     /// The selected topics whose clients may use the source, with or without a copy.
     pub topics: BTreeSet<String>,
@@ -42,10 +44,10 @@ pub struct StopVerdict {
     pub starting_late: BTreeSet<String>,
     /// The topics whose logs the verdict could not read, so their first records may be missing too.
     pub unchecked: BTreeSet<String>,
-    /// Why the source can have records in other topics, too.
+    /// Why the source may have unmirrored records in other topics too.
     pub doubt: Option<String>,
     pub contact: SourceContact,
-    /// The destination is active for all topics of a pair, and the source answers.
+    /// The destination is active for all topics of a pair, and the source is reachable.
     pub is_settled: bool,
 }
 

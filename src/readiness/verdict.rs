@@ -1,5 +1,6 @@
-//! The verdict on a mirror, as plain values. Their JSON is the output of `status --json` and of
-//! `/api/v1/readiness`.
+//! The types of the readiness report, whose JSON is the output of `status --json` and
+//! `/api/v1/readiness`. A `Verdict` says whether one mirror is ready for a switch or failover, and
+//! lists its problems as `Finding`s, each with a severity and a remedy.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,13 @@ use truemirror_kafka::cluster::tools::Grantee;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// A switch is refused.
+    /// A blocker: a switch is rejected.
+    #[serde(rename = "obstacle")]
     Obstacle,
-    /// A switch waits until this has passed.
+    /// A switch waits until this is resolved.
     Wait,
-    /// A switch works, but an operator has something to do.
+    /// Action needed: a switch works, but an operator has something to do.
+    #[serde(rename = "task")]
     Task,
     /// Nobody needs to act.
     #[serde(other)]
@@ -44,15 +47,15 @@ pub struct Finding {
     pub code: String,
     /// Empty if the finding is about the whole mirror.
     pub topics: Vec<String>,
-    /// The fact. Further lines have its details.
+    /// What was found. Any further lines have the details.
     pub text: String,
     /// Each command is at the end of a line.
     pub remedy: String,
-    /// Set if the remedy grants a right to truemirror itself. Only `check` needs it, which makes
-    /// its own findings.
+    /// Set if the remedy grants a permission to truemirror itself. It is not serialized, because
+    /// only `check` needs it, and `check` computes its own findings.
     #[serde(skip)]
     pub grantee: Option<Grantee>,
-    /// A switch tries the failed step again itself, and completes only if that succeeds.
+    /// A switch retries the failed step itself, and completes only if that succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retried_by_switch: bool,
     /// The remedy deletes a topic. That is safe only until the applications move.
@@ -100,8 +103,8 @@ impl Finding {
         self.severity == Severity::Obstacle
     }
 
-    /// The effect on a switch by the mirror that has this finding. A revocation is only a task for
-    /// the pair as a whole, because a migration does not plan to go back.
+    /// The severity when switching in this mirror's direction. Revoked access blocks only that
+    /// switch and not the pair as a whole, because a migration does not plan to fail back.
     pub fn severity_for_switch(&self) -> Severity {
         if self.is(Code::AccessRevoked) {
             Severity::Obstacle
@@ -114,12 +117,12 @@ impl Finding {
         Code::from_name(&self.code).map_or(Rules::BY_SEVERITY, Code::rules)
     }
 
-    /// True if a switch would be refused, or would have to wait.
+    /// True if a switch would be rejected, or would have to wait.
     pub fn blocks_switch(&self) -> bool {
         self.severity <= Severity::Wait
     }
 
-    /// True if a switch that began now would be rejected, or would wait for the end of the finding.
+    /// True if a switch started now would be rejected, or would wait for this finding to clear.
     pub fn stalls_switch(&self) -> bool {
         self.is_obstacle() || (self.blocks_switch() && self.rules().stalls_switch)
     }
@@ -129,7 +132,7 @@ impl Finding {
         self.blocks_switch() && self.rules().loss == LossEffect::LeavesTopicsOut
     }
 
-    /// True if the count of the copied topics can be below the loss.
+    /// True if the actual loss may be higher than what was counted in the mirrored topics.
     pub fn leaves_loss_unknown(&self) -> bool {
         self.leaves_topics_out() || self.rules().loss == LossEffect::Unknown
     }
@@ -142,7 +145,8 @@ impl Finding {
         }
     }
 
-    /// True for a finding that is over when a switch has moved its topics, so it is no warning.
+    /// True if the finding will have cleared by the time a switch completes, so it needs no
+    /// warning.
     pub fn is_awaited_by_switch(&self) -> bool {
         self.is_retried_by_switch
             || (self.severity == Severity::Wait && self.rules().is_awaited_by_switch)
@@ -155,13 +159,13 @@ pub struct ClusterState {
     pub name: String,
     /// The addresses in truemirror's configuration. Empty if the process has an older version.
     pub bootstrap_servers: Vec<String>,
-    /// `None` if the cluster was not asked.
+    /// Whether the cluster responded; `None` if it was not asked.
     pub answers: Option<bool>,
-    /// `answers` is false although a broker lives: a login, TLS or a quota is in the way.
+    /// A broker is up, but authentication, TLS or a quota blocks the connection.
     pub is_hindered: bool,
     /// The number of the mirror's topics that clients use here.
     pub active_topics: usize,
-    /// The number of further topics that stay here, and that are no longer mirrored.
+    /// The number of finished topics, which stay here and are no longer mirrored.
     #[serde(skip_serializing_if = "is_zero")]
     pub finished_topics: usize,
     /// The rescue topics that the state topic names, and that the cluster no longer has. Only
@@ -175,7 +179,7 @@ const fn is_zero(count: &usize) -> bool {
 }
 
 impl ClusterState {
-    /// `None` if the cluster goes by its address.
+    /// `None` if the cluster has no configured name, and is identified by its address.
     pub fn given_name(&self) -> Option<&str> {
         (!self.name.is_empty() && !self.name.contains(':')).then_some(&self.name)
     }
@@ -187,19 +191,19 @@ pub struct Process {
     pub id: String,
     pub host: String,
     pub listener: String,
-    /// The name that its host gives itself. `None` if the process has an older version.
+    /// The name that the host reports for itself. `None` if the process has an older version.
     pub host_name: Option<String>,
     /// The URL of its status page, if the process names one.
     pub page: Option<String>,
 }
 
-/// The partitions of the topics that a mirror has, or is about to take.
+/// The partitions of the topics that a mirror replicates, or is about to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PartitionCounts {
     /// By the name of the state. A partition without a record is UNKNOWN.
     pub by_state: BTreeMap<String, usize>,
-    /// The FAILED partitions whose repair goes on without an operator.
+    /// The FAILED partitions that are being repaired automatically.
     pub under_repair: usize,
 }
 
@@ -209,9 +213,9 @@ pub struct PartitionCounts {
 pub enum CommandKind {
     Switch,
     Failover,
-    /// The copies were released by hand, without a process of truemirror.
+    /// The topics were made writable manually, without a truemirror process.
     Release,
-    /// The records that are read have the time, but not the kind.
+    /// The readable state records have the time, but not the kind.
     #[serde(other, rename = "move")]
     Unknown,
 }
@@ -243,7 +247,7 @@ pub struct LastCommand {
 pub struct LossReport {
     pub least_records: i64,
     pub most_records: Option<i64>,
-    /// The source got all missing records within this time.
+    /// All missing records reached the source within this many seconds.
     pub most_seconds: Option<f64>,
     /// Why `most_records` is unknown.
     pub unknown: Option<String>,
@@ -288,15 +292,15 @@ pub struct Verdict {
     /// The loss of a failover if the source died now. `None` if it was not asked for, or if the
     /// process has an older version.
     pub loss: Option<LossReport>,
-    /// The age of the groups' commits at the destination: the work that a failover repeats. Only
-    /// the process that copies them knows it.
+    /// The age of the synced consumer offsets, which is how much work a failover would repeat. Only
+    /// the process that syncs them knows it.
     pub commit_age_seconds: Option<f64>,
     /// The value of `mirror.groups.sync`; `None` for the mirror at the other site.
     pub copies_commits: Option<bool>,
     /// Groups of this mirror or its pair have newer offsets for a moved topic on its old cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_offsets_left_behind: bool,
-    /// The sum of the ends of all copies. Its growth is the rate.
+    /// The sum of the end offsets of all mirrored partitions. Its growth is the mirroring rate.
     pub copied: Option<i64>,
     /// `None` if the states of the partitions are unknown, or were not asked for.
     pub partitions: Option<PartitionCounts>,
@@ -318,7 +322,8 @@ pub struct Verdict {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub read_age_seconds: BTreeMap<String, u64>,
     pub findings: Vec<Finding>,
-    /// All differences of this moment, including temporary ones. They do not leave the process.
+    /// All current differences between the clusters, including temporary ones. Not part of the
+    /// JSON.
     #[serde(skip)]
     pub comparison: Option<Comparison>,
 }
@@ -333,8 +338,8 @@ impl Verdict {
         self.lag = loss.records().most;
     }
 
-    /// Withdraws a verdict that was made without the state topic, because its findings and its loss
-    /// are those of a mirror without any state. Scripts know this obstacle as `not-checked`.
+    /// Withdraws a verdict that was computed without the state topic, because its findings and loss
+    /// are those of a mirror without any state. Scripts know this blocker as `not-checked`.
     pub fn withdraw(&mut self, state_topic: &str) {
         let text = format!(
             "cannot read {state_topic} on {}, so the topic states are unknown",
@@ -404,13 +409,12 @@ impl Verdict {
 #[serde(default)]
 pub struct Report {
     pub mirrors: Vec<Verdict>,
-    /// The process has a broken path, or no contact to its group. Another process may serve
-    /// commands better.
+    /// The process has a connectivity problem, or has lost contact with its group. Another process
+    /// may serve commands better.
     pub is_impaired: bool,
     /// The process has not read the state topic to its end, so it may describe old states or none.
     pub is_loading: bool,
-    /// The mirrors that the process coordinates. It serves their commands without a path to another
-    /// process.
+    /// The mirrors that the process coordinates. It serves their commands without forwarding them.
     pub coordinates: Vec<String>,
     /// The listeners of the other processes.
     pub peers: Vec<String>,
@@ -421,7 +425,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_obstacle_or_a_wait_holds_up_a_switch_and_a_task_or_a_note_does_not() {
+    fn only_blockers_and_waits_make_a_mirror_not_ready() {
         use Severity::{Note, Obstacle, Task, Wait};
 
         let cases: [(&[_], _); 4] = [
@@ -441,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_withdrawn_verdict_has_the_released_code_and_no_bound_of_its_loss() {
+    fn a_withdrawn_verdict_reports_not_checked_and_an_unknown_loss() {
         let mut verdict = Verdict {
             findings: vec![Finding::new(Severity::Task, Code::NotCopied, "", "")],
             ..Verdict::default()
@@ -457,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_of_a_newer_version_counts_by_its_severity() {
+    fn an_unknown_code_from_a_newer_version_is_handled_by_its_severity() {
         let finding = |severity| Finding {
             code: "from-the-future".to_owned(),
             ..Finding::new(severity, Code::NotCopied, "", "")
@@ -469,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loss_of_another_source_names_both_clusters() {
+    fn the_loss_message_for_a_wrong_source_cluster_names_both_clusters() {
         let mut verdict = Verdict::default();
         verdict.source.name = "eu".to_owned();
         verdict.destination.name = "us".to_owned();

@@ -1,4 +1,6 @@
-//! The facts that an inspection reads only if a rule asks for them.
+//! The more expensive facts of a readiness check, such as log offsets, consumer groups and configs.
+//! They are read only if a rule asks for them, so each is either known, unknown with a cause, or
+//! not asked.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -17,7 +19,7 @@ use truemirror_kafka::admin::permissions::Visibility;
 
 use super::situation::TopicNames;
 
-/// The sides are those of the inspected mirror.
+/// "Source" and "destination" are those of the inspected mirror.
 pub(crate) struct Details {
     /// Whether truemirror may describe topics that the source has not listed.
     pub(crate) visibility: Readings<Arc<str>, Visibility>,
@@ -35,12 +37,13 @@ pub(crate) struct Details {
     pub(crate) authorizers: BySide<Seen<Settings>>,
     pub(crate) broker_configs: BySide<Seen<Values>>,
     pub(crate) rescue_topics: BySide<Readings<Arc<str>, RescuedRecords>>,
-    /// Whether a client has written the first record beyond the source's end.
+    /// Whether the destination's first record beyond the source's end offset was written by a
+    /// client.
     pub(crate) foreign_writes: Readings<TopicPartition, bool>,
     /// Whether all records that a copy lacks at its start are older than the source's
     /// `retention.ms`.
     pub(crate) expired_starts: Readings<TopicPartition, bool>,
-    /// By topic: the number of offsets at which only this cluster can have a record.
+    /// By topic: the number of offsets that may hold a record that exists only on this cluster.
     pub(crate) own_records: BySide<Readings<Arc<str>, u64>>,
     /// The loss of a partition without an entry is unknown.
     pub(crate) uncopied: BTreeMap<TopicPartition, Uncopied>,
@@ -91,7 +94,7 @@ pub(crate) struct RescuedRecords {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplayState {
     Complete,
-    /// No journal that could be read has the end of a replay.
+    /// No readable replay journal records a completed replay.
     Open,
     /// A replay has recorded its progress in a journal that no longer exists.
     ProgressLost,

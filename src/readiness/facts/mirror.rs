@@ -1,4 +1,7 @@
-//! The facts as one mirror sees them: the argument of every rule. Must not make a finding.
+//! `MirrorFacts` is the input of every readiness rule: what was read from both clusters and their
+//! state topics, seen from one mirror. A pair has two mirrors in opposite directions, so the same
+//! facts can be viewed from this site's mirror or, reversed, from the other site's. This file has
+//! only accessors; the findings come from `rules`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -22,7 +25,7 @@ use truemirror_inventory::ClusterFacts;
 use super::details::Details;
 use super::situation::{Measured, Pair, Setup, Situation};
 
-/// The processes of the other site are not asked.
+/// Used when there are no measurements from a running process, as for the other site's mirror.
 static UNMEASURED: Measured = Measured {
     observations: Observations::new(),
     jobs: None,
@@ -32,8 +35,8 @@ static UNMEASURED: Measured = Measured {
 
 static NO_DETAILS: Details = Details::NOT_ASKED;
 
-/// One mirror of either site during an inspection. "Source" and "destination" are those of this
-/// mirror, so the view of the pair has them the other way round.
+/// One mirror of either site during an inspection. "Source" and "destination" are relative to this
+/// mirror, so they are swapped for the opposite mirror of a pair.
 #[derive(Clone, Copy)]
 pub(crate) struct MirrorFacts<'v> {
     pub(crate) situation: &'v Situation,
@@ -44,10 +47,10 @@ pub(crate) struct MirrorFacts<'v> {
     pub(crate) is_local: bool,
     /// The state topic of the destination, which has the records of this mirror.
     pub(crate) states: &'v ReadModel,
-    /// The state topic of the source, which has the records of the pair.
+    /// The state topic of the source, which has the records of the opposite mirror.
     pub(crate) pair_states: Option<&'v ReadModel>,
     pub(crate) pairing: Option<PairRecords<'v>>,
-    /// The plan of a mirror that has a pair.
+    /// For a pair: the direction of each topic, and what this mirror does with it.
     pub(crate) plan: Option<&'v Plan>,
     /// Empty for the mirror at the other site, whose processes are not asked.
     pub(crate) measured: &'v Measured,
@@ -146,8 +149,8 @@ impl<'v> MirrorFacts<'v> {
             .find(|side| active[*side].contains(topic))
     }
 
-    /// True if a switch would use this mirror, and false if the mirror stands by. In a pair, the
-    /// verdict on such a mirror has the findings that are about both.
+    /// True if a switch would use this mirror, and false if the mirror is idle. In a pair, the
+    /// verdict on the leading mirror carries the findings that concern both.
     pub(crate) fn leads(&self) -> bool {
         let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
         has_topics || (self.active_at_destination.is_empty() && self.is_local)
@@ -240,8 +243,9 @@ impl<'v> MirrorFacts<'v> {
         self.pair_states?.topic(&self.pairing?.names.pair, name)
     }
 
-    /// False during the first copy of a topic, which has never been under its own retention. Such a
-    /// copy cannot start above its source without being FAILED.
+    /// False while a topic is mirrored for the first time, when its own retention has never
+    /// applied. The log start offset of such a copy cannot be above the source's unless it is
+    /// FAILED.
     pub(crate) fn may_have_been_writable(&self, topic: &Arc<str>) -> bool {
         let history = self
             .states
@@ -283,7 +287,7 @@ impl<'v> MirrorFacts<'v> {
         }
     }
 
-    /// The high watermarks of a topic. A topic that the cluster does not have has none.
+    /// The high watermarks of a topic. Empty if the cluster does not have the topic.
     pub(crate) fn end_offsets(
         &self,
         side: Side,

@@ -1,5 +1,6 @@
-//! Everything that the rules know, as plain values that a test can build. A fact that could not be
-//! read has the cause instead of a value. Must not hold a connection.
+//! The input of the readiness rules: everything that was read from the clusters, as plain values
+//! without connections, so that a test can build them. A fact that could not be read holds the
+//! cause instead of a value.
 
 pub(crate) mod details;
 pub(crate) mod mirror;

@@ -1,5 +1,5 @@
-//! The facts with which every inspection begins: the configuration, both listings, both state
-//! topics, and the active cluster of each topic.
+//! The basic facts with which every readiness check begins: the configuration, the topic metadata
+//! and state topic of both clusters, and the active cluster of each topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ pub(crate) struct Setup {
     /// The Kafka group of truemirror's processes.
     pub(crate) group: Arc<str>,
     pub(crate) state_topic: String,
-    /// Whether both sites fence their standby; `None` if the other site has a file of its own.
+    /// Whether both sites deny writes to their standby; `None` if the other site has a separate
+    /// configuration file.
     pub(crate) fences_standby: Option<bool>,
 }
 
@@ -43,18 +44,19 @@ impl Setup {
 /// The facts about a mirror that only its running process has.
 #[derive(Debug, Default)]
 pub struct Measured {
-    /// Without them, a loss has no time.
+    /// What the processes that replicate the partitions report. Without it, a potential loss has no
+    /// duration.
     pub observations: Observations,
     /// `None` unless the process coordinates the mirror.
     pub jobs: Option<JobReads>,
-    /// The coordinator searches for new differences, so it reads all groups that may have one.
+    /// This is the coordinator's periodic search for new differences, so all groups that may differ
+    /// are read.
     pub is_regular_look: bool,
-    /// The caller has just found that the ACL sync cannot do its work. No job need have reported
-    /// it.
+    /// The caller has just found that the ACL sync cannot work, even if no job has reported it.
     pub has_failed_acl_sync: bool,
 }
 
-/// Both clusters at one time. The sides are those of this site's mirror.
+/// A snapshot of both clusters. "Source" and "destination" are those of this site's mirror.
 pub(crate) struct Situation {
     pub(crate) setup: Arc<Setup>,
     pub(crate) depth: Depth,
@@ -66,7 +68,7 @@ pub(crate) struct Situation {
     pub(crate) states: ReadModel,
     /// A snapshot of the source's state topic.
     pub(crate) upstream: Upstream,
-    /// The clusters whose state topic is not known to be read to its end.
+    /// The clusters whose state topic may not have been read to its end.
     pub(crate) unread: Vec<Side>,
     pub(crate) selector: TopicSelector,
     pub(crate) pair: Option<Pair>,

@@ -1,8 +1,9 @@
-//! Measures the records that only the source has, for the verdict and for the forecast of a stop.
-//! Must not choose the partitions.
+//! Measures how many records a failover would lose, as lower and upper bounds for the partitions
+//! that the caller chooses. It is used for the readiness report and for a failover's dry run.
 //!
-//! They are the records behind the end of the copy, and the records in front of it from the last
-//! offset on at which both logs are known to agree.
+//! Records that exist only on the source are of two kinds: those after the end of the destination's
+//! copy (`tail`), and those before that end but after the last offset at which both logs are known
+//! to agree (`unmatched`).
 
 mod tail;
 mod unmatched;
@@ -38,10 +39,11 @@ use self::unmatched::Overlap;
 /// Partitions that are read at the same time. Each holds a response of at most 1 MiB.
 pub const READ_AT_ONCE: usize = 8;
 
-/// An owner whose copy was complete so recently has checked the present leader of the source.
+/// If a partition was caught up this recently, the process that mirrors it has verified the
+/// source's current leader.
 const FRESH_OBSERVATION: Duration = Duration::from_secs(5);
 
-/// How much a measurement reads. Both give true bounds.
+/// How much a measurement reads. Both levels give valid bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
     /// Counts offsets, and reads only a few records of the copies that no leader epoch confirms.
@@ -60,7 +62,7 @@ pub struct LossMeter<'m> {
     pub pair_states: Option<&'m ReadModel>,
     pub clusters: BySide<&'m Cluster>,
     pub destination_listing: &'m Metadata,
-    /// A process of the mirror runs, which notices the records of other writers in a copy.
+    /// A process of the mirror is running, and would notice records from other writers in a copy.
     pub has_process: bool,
     pub observations: &'m Observations,
     pub effort: Effort,
@@ -97,7 +99,7 @@ impl LossMeter<'_> {
             .map(async |pair| (self.count_behind_copy(&pair, deadline).await, pair));
         let mut counted: Vec<_> = counts.buffer_unordered(READ_AT_ONCE).collect().await;
 
-        // The time may not suffice for all comparisons, so MIRRORING partitions come last.
+        // There may not be time for all comparisons, so MIRRORING partitions come last.
         counted.sort_by_key(|(_, pair)| pair.state.state == PartitionState::Mirroring);
         let comparisons = stream::iter(counted).map(async |(mut uncopied, pair)| {
             let is_confirmed = confirmed.contains(&pair.partition);
@@ -147,8 +149,8 @@ impl LossMeter<'_> {
         pairs
     }
 
-    /// The copies that the source still has whole, by the leader epoch of their last records. This
-    /// takes one request for each broker, and none without an election.
+    /// The copies whose records the source still has in full, judging by the leader epoch of their
+    /// last record. This takes one request per broker, and none if there was no leader election.
     async fn confirm_by_epochs(&self, pairs: &[LogPair]) -> BTreeSet<TopicPartition> {
         let mut confirmed = BTreeSet::new();
         if !self.has_process {
@@ -218,8 +220,8 @@ impl LossMeter<'_> {
         uncopied
     }
 
-    /// Raises the upper bound to the offsets at which a request may be misplaced. Both count from
-    /// the end of the copy, so they do not add up.
+    /// Raises the upper bound to cover the offsets at which a pipelined append may have been
+    /// misplaced. Both ranges extend back from the end of the copy, so they are not added.
     fn with_unconfirmed(&self, pair: &LogPair, unmatched: Count) -> Count {
         let seen = self.observations.get(&pair.partition);
         let Some(offsets) = seen.and_then(|seen| seen.unconfirmed) else {
@@ -314,7 +316,8 @@ impl LossMeter<'_> {
             .ok()
     }
 
-    /// The end of the records that the newest turn in either direction has copied.
+    /// The end offset up to which records were mirrored in the latest mirroring period (*turn*), in
+    /// either direction.
     fn recorded_end(&self, pair: &LogPair) -> i64 {
         let destination_id = self.clusters.destination.cluster_id();
         let earlier = Earlier {

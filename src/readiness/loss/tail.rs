@@ -1,5 +1,6 @@
-//! Counts the records of the source behind the end of a copy, by reading them. Must not compare two
-//! logs.
+//! Counts the source's records after the end offset of the destination's copy, which a failover
+//! would lose. They have to be read, because markers and aborted records also take up offsets.
+//! Comparing the two logs is left to `unmatched`.
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use truemirror_domain::types::ProducerId;
 use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 
-/// No more offsets of a partition are read. The rest counts by its offsets.
+/// At most this many offsets of a partition are read. The rest is estimated from the offsets.
 const COUNTED_OFFSETS: i64 = 100_000;
 
 /// The offsets to count.
@@ -21,7 +22,7 @@ pub struct TailRead {
     pub range: Range<i64>,
     /// The source's last stable offset.
     pub last_stable: i64,
-    /// The count ends in front of the first batch of such a producer.
+    /// Counting stops before the first batch of a producer for which this returns true.
     pub ends_at: fn(ProducerId) -> bool,
 }
 
@@ -29,7 +30,7 @@ pub struct TailRead {
 #[derive(Debug)]
 pub struct CountedTail {
     pub uncopied: Uncopied,
-    /// The end of the range, or the offset at which the producer has ended it.
+    /// The end of the range, or the offset at which `ends_at` stopped the count.
     pub end_offset: i64,
 }
 

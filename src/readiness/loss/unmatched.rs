@@ -1,6 +1,8 @@
-//! Counts the records of the source below the end of a copy that the copy does not have. Equal log
-//! ends prove nothing: a source can lose its tail and take other records at the same offsets. Must
-//! not count the records behind the copy.
+//! Counts the source's records that the destination's copy is missing below its own end offset.
+//! Equal end offsets prove nothing, because a source can lose its tail and then accept other
+//! records at the same offsets. Records after the end of the copy are counted in `tail`.
+//!
+//! A *turn* is a period in which a topic is mirrored in one direction.
 
 use std::ops::Range;
 
@@ -12,14 +14,14 @@ use truemirror_kafka::records::log::Log;
 use truemirror_verify::Unread;
 use truemirror_verify::zip::ZipReader;
 
-/// The most offsets that are compared. Earlier records are counted by their offsets.
+/// At most this many offsets are compared. Earlier records are estimated from their offsets.
 const COMPARED_OFFSETS: i64 = 100_000;
 
 /// The offsets that an estimate compares between two turns.
 const ESTIMATED_OFFSETS: i64 = 1_000;
 
-/// The search for the last record reads this many offsets at the end of the logs, and the next
-/// number if they have no record. A log can end with markers and aborted records.
+/// The search for the last record tries these window sizes at the end of the logs until it finds
+/// one, because a log can end with markers and aborted records.
 const WINDOWS: [i64; 3] = [4, 1_000, COMPARED_OFFSETS];
 
 /// Both logs of a partition, up to an offset that both have reached.
@@ -41,8 +43,8 @@ impl Overlap {
         Count::up_to(offsets.max(0))
     }
 
-    /// An upper bound from a few records: those in front of the `candidates` for the end of the
-    /// agreement.
+    /// An upper bound from a few records: those just before each of the `candidates` for the offset
+    /// up to which both logs agree.
     pub(super) async fn estimate_unmatched(
         &self,
         state: PartitionState,
@@ -64,9 +66,9 @@ impl Overlap {
         Ok(self.offsets_behind(0))
     }
 
-    /// An upper bound between two turns, from the last offsets in front of `recorded_end`. One
-    /// equal record is not enough there: a log that has lost the marker of a transaction lacks its
-    /// records, also in front of equal ones.
+    /// An upper bound while no turn is in progress, from the last offsets before `recorded_end`.
+    /// One equal record is not enough then: a log that has lost a transaction's marker is missing
+    /// its records, even if equal ones follow.
     pub(super) async fn estimate_between_turns(
         &self,
         state: PartitionState,
@@ -81,7 +83,8 @@ impl Overlap {
         Ok([in_front, self.offsets_behind(end)].into_iter().sum())
     }
 
-    /// For a copy whose equal last record stands for all records before it.
+    /// Skips the full comparison if the last record is equal, which for this copy implies that all
+    /// earlier ones are.
     pub(super) async fn count_unless_equal_at_end(
         &self,
         state: PartitionState,
@@ -97,7 +100,7 @@ impl Overlap {
             .await
     }
 
-    /// The count in front of `end`, by a comparison of so many `offsets`.
+    /// The count below `end`, from a comparison of the last `offsets` offsets.
     async fn count_before(
         &self,
         end: i64,
@@ -110,7 +113,7 @@ impl Overlap {
         Ok(matches.count(earlier_offsets, state))
     }
 
-    /// `None` if the copy lacks the source's last record in front of `end`. Otherwise the
+    /// `None` if the copy is missing the source's last record before `end`. Otherwise, the
     /// tombstones near that record that only the source has.
     async fn doubt_near_equal_record(&self, end: i64) -> Result<Option<Count>, Unread> {
         let common_start = self.starts.source.max(self.starts.destination);
@@ -123,7 +126,7 @@ impl Overlap {
             }
         }
 
-        // A copy that begins behind the source's end has none of the source's records.
+        // A copy that starts after the source's end offset has none of the source's records.
         let is_equal = matches
             .last_is_equal
             .unwrap_or(self.starts.destination <= end);
@@ -143,7 +146,7 @@ impl Overlap {
         let mut matches = Matches::default();
         while let Some(pair) = logs.next_pair().await? {
             match pair.records() {
-                // A record that only the copy has is no loss.
+                // A record that only the copy has is not a loss.
                 (None, _) => {}
                 // Each side removes old tombstones at its own time.
                 (Some(record), None) if record.value.is_none() => {
@@ -182,7 +185,7 @@ impl Matches {
         self.last_is_equal = Some(is_equal);
     }
 
-    /// The count for the whole log, which has `earlier_offsets` in front of the compared range.
+    /// The count for the whole log, which has `earlier_offsets` before the compared range.
     fn count(&self, earlier_offsets: i64, state: PartitionState) -> Count {
         let earlier_are_equal =
             self.first_is_equal == Some(true) && state != PartitionState::Failed;
@@ -214,10 +217,11 @@ mod tests {
     }
 
     #[test]
-    fn offsets_in_front_of_the_comparison_count_unless_an_equal_record_follows_them() {
+    fn uncompared_offsets_count_as_possible_loss_unless_an_equal_record_follows() {
         use PartitionState::{Failed, Mirroring};
 
-        // Which records are equal, the earlier offsets and the state; then both limits.
+        // Which records are equal, the earlier offsets and the state, followed by the expected
+        // bounds.
         let cases: [(&[bool], _, _, _); 6] = [
             (&[true, false, false], 50, Mirroring, (2, 2)),
             (&[false, false], 50, Mirroring, (2, 52)),

@@ -1,4 +1,5 @@
-//! The connections and the live state topics behind an inspection. No rule can reach them.
+//! The cluster clients and live state topics from which a readiness check reads its facts. The
+//! rules have no access to them, which keeps the rules pure.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Reads the details that one report needs. Each step asks the rules what they want, given the
-//! facts so far.
+//! Reads the expensive facts (the *details*) that a readiness report needs, such as log offsets,
+//! consumer groups, configs and individual records. Each step asks the rules what they need given
+//! the facts so far, so a healthy mirror costs few requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,10 +44,11 @@ use crate::rules::standby_start::missing_first_offsets;
 use crate::rules::topics::{TopicSurvey, survey_topics};
 use crate::rules::wanted::{wanted_configs, wanted_deletions, wanted_rescue_topics};
 
-/// The most time that a verdict spends on reading records. The page asks every few seconds.
+/// The most time that one report spends on reading records. The status page polls every few
+/// seconds.
 const READING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads for one mirror of either site, with the sides of that mirror.
+/// Reads the details for one mirror of either site. "Source" and "destination" are that mirror's.
 pub(crate) struct DetailReader<'r> {
     /// The facts before any details.
     facts: MirrorFacts<'r>,
@@ -271,7 +273,7 @@ impl<'r> DetailReader<'r> {
         let Self { facts, readers, .. } = self;
         let of_logs = log_differences(&facts.with(details), &survey.moving);
 
-        // The clients of a topic that has just been stopped are meant to write there.
+        // If a topic has just been stopped, its clients are expected to write to the destination.
         let mut unexplained = unexplained_records(facts, &of_logs);
         unexplained.retain(|(name, _)| !self.has_changed(&name.topic));
         details.foreign_writes = read_writers(readers.destination, facts, unexplained).await;

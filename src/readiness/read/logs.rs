@@ -1,4 +1,6 @@
-//! Reads the groups and the logs of both clusters, in the order on which their comparison depends.
+//! Reads the consumer offsets and log offsets of both clusters for a readiness check. Both keep
+//! advancing, so the order matters: the destination is read before the source, and groups before
+//! logs. Otherwise a healthy mirror could appear to be ahead of its source.
 
 use tokio::time::Instant;
 use truemirror_domain::side::{BySide, Side};
@@ -13,7 +15,7 @@ use crate::rules::groups::{group_scopes_to_probe, noted_groups, syncs_groups};
 use crate::rules::topics::TopicSurvey;
 use crate::rules::wanted::{WantedGroups, needs_all_groups, wanted_groups, wanted_logs};
 
-/// Reads the destination before the source. Then no synced offset looks ahead of its original.
+/// Reads the destination before the source, so that no synced offset appears ahead of the source's.
 pub(super) async fn read_groups(
     readers: &Readers<'_>,
     facts: &MirrorFacts<'_>,
@@ -21,7 +23,7 @@ pub(super) async fn read_groups(
 ) -> BySide<Groups> {
     let mut groups = BySide::from_fn(|_| Groups::NOT_ASKED);
     for side in [Side::Destination, Side::Source] {
-        // A cluster that has not listed its topics gets no second wait.
+        // Do not wait again for a cluster that has already failed to list its topics.
         if facts.cluster(side).listing.is_known() {
             groups[side] = readers[side].groups(is_wanted).await;
         }
@@ -29,8 +31,8 @@ pub(super) async fn read_groups(
     groups
 }
 
-/// Reads the copies before their originals. Then mirroring never puts a copy ahead. Call it after
-/// [`read_groups`], so that each committed offset lies within its log.
+/// Reads the destination's logs before the source's, so that ongoing mirroring never makes a copy
+/// appear ahead. Call it after [`read_groups`], so that each committed offset lies within its log.
 #[truemirror_host::boxed]
 pub(super) async fn read_logs(
     readers: &Readers<'_>,
@@ -46,7 +48,7 @@ pub(super) async fn read_logs(
     });
     let time_limit = readers.source.time_limit;
 
-    // A lost connection gets a second attempt. A silent leader gets no second wait.
+    // Retry once after a lost connection, but not after a timeout.
     let begun = Instant::now();
     for _ in 0..2 {
         details.copies = read_copies(
@@ -107,7 +109,7 @@ async fn read_wanted_groups(
         return read_groups(readers, facts, &is_selected).await;
     };
 
-    // A group with members on the destination needs a look even if its offsets are equal.
+    // A group with members on the destination must be checked even if its offsets are in sync.
     let mut named = named.clone();
     if syncs_groups(facts, survey) {
         match readers.destination.groups_with_members().await {

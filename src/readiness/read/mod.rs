@@ -1,5 +1,5 @@
-//! Sends the requests of an inspection, and returns facts. The rules say which facts they need.
-//! Must not make a finding.
+//! The I/O half of a readiness check: sends requests to the clusters and returns plain facts.
+//! `rules` says which facts are needed, and turns them into findings.
 
 pub(crate) mod connections;
 pub(crate) mod details;

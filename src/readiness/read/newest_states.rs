@@ -1,5 +1,8 @@
-//! Makes sure that a verdict rests on the newest records of both state topics. A process that has
-//! missed a failover would count the loss of the wrong direction. Must not read a record itself.
+//! Before a readiness check, waits until this process has caught up with the state topics of both
+//! clusters, the internal topics that record which cluster is active. A process that had not yet
+//! seen a failover would report the potential data loss for the wrong direction.
+//!
+//! The process's existing readers consume the topics; this file only waits for them.
 
 use std::time::Duration;
 
@@ -10,13 +13,14 @@ use truemirror_inventory::ClusterFacts;
 
 use super::connections::Connections;
 
-/// The longest wait for the records of a state topic.
+/// How long to wait for a state topic to be read to its end.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Connections {
-    /// The clusters that answer, and whose state topic is not known to be read to its end.
+    /// Waits for both state topics, and returns the sides whose topic could not be confirmed as
+    /// read to its end. An unreachable cluster is not waited for.
     pub(crate) async fn read_newest_states(
         &self,
         facts: &BySide<ClusterFacts>,
@@ -39,7 +43,7 @@ impl Connections {
     }
 
     async fn read_destination_states(&self, facts: &ClusterFacts, limit: Duration) -> bool {
-        // A command without a process has just read both topics.
+        // A standalone command has only just read both topics, so it is up to date.
         let Some(states) = &self.process_states else {
             return true;
         };
@@ -60,7 +64,7 @@ impl Connections {
     }
 }
 
-/// True if an attempt succeeds within `limit`.
+/// Retries `attempt` until it succeeds. Returns false if `limit` expires first.
 async fn repeat_for<F: Future<Output = bool> + Send>(
     limit: Duration,
     attempt: impl Fn() -> F + Send + Sync,

@@ -1,4 +1,5 @@
-//! Counts the records that only one cluster has, in the topics that a remedy may advise to delete.
+//! Before a readiness report suggests deleting a topic, it must know what would be lost. This
+//! counts the offsets of such a topic that may hold records that exist only on that cluster.
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub(super) async fn count_own_records(
     join_all(counts).await.into_iter().collect()
 }
 
-/// The number of offsets at which only this side can have a record of the topic.
+/// The number of offsets that may hold a record that exists only on `side`.
 #[truemirror_host::boxed]
 async fn own_offsets(
     readers: &Readers<'_>,
@@ -75,7 +76,8 @@ async fn own_offsets(
             .copied()
             .unwrap_or(0);
 
-        // Without a turn the topics are unrelated, and a comparison would read both logs whole.
+        // If the topic was never mirrored, the logs are unrelated, and a comparison would read both
+        // in full.
         let own_from = match turns.next() {
             Some(turn) if turn.fact.is_some() && kept_below(began_at, start..end) == 0 => {
                 let sides = both_topics.sides(partition, VerifyOptions::default());
@@ -88,8 +90,8 @@ async fn own_offsets(
     offsets.try_into().ok()
 }
 
-/// By partition: the offset below which the source may have lost records as a standby. If no
-/// record has this offset, the present log start of the source bounds it.
+/// By partition: the offset below which the source may have lost records while it was the standby.
+/// If the state topic does not have it, the source's current log start offset is an upper bound.
 async fn source_began_at(
     readers: &Readers<'_>,
     facts: &MirrorFacts<'_>,

@@ -1,4 +1,6 @@
-//! Looks at single records, where the offsets of two logs do not explain a difference.
+//! Reads individual records for a readiness check, when offsets alone do not explain why two logs
+//! differ. It finds out whether a client wrote the destination's extra records, and whether the
+//! records that the destination is missing had already expired.
 
 use std::sync::Arc;
 

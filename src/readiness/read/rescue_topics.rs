@@ -1,4 +1,6 @@
-//! Reads whether the records of rescue topics have been replayed. Must not send these records.
+//! Finds out, for a readiness check, whether rescue topics still need a replay. A rescue topic
+//! holds the records that a repair removed from a diverged standby. `truemirror replay` sends them
+//! to the active cluster and tracks its progress in a *journal* topic, which is read here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +38,7 @@ pub(super) async fn read_rescue_topics(
     });
     let time_limit = readers[side].time_limit;
 
-    // If a journal cannot be read, its replays count as open.
+    // If a journal cannot be read, its replays count as incomplete.
     let mut journal = Journal::default();
     for side in Side::BOTH {
         if facts.cluster(side).topic_id(JOURNAL_TOPIC).is_some() {

@@ -1,5 +1,5 @@
-//! Reads both clusters once, and finds the active cluster of each topic. All reports of an
-//! inspector begin with this. Must not make a finding.
+//! The first step of every readiness report. It reads the metadata of both clusters, takes
+//! snapshots of their state topics, and determines which cluster is active for each topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -123,7 +123,7 @@ impl Connections {
             readers[side].facts(&self.names[side], topics, group).await
         };
 
-        // Only a pair has processes beside the source.
+        // Only a pair has truemirror processes at the source's site.
         let source_group = self.pairing.is_some().then_some(&setup.group);
         let (source, destination) = tokio::join!(
             read(Side::Source, source_group),
@@ -170,8 +170,9 @@ pub(crate) fn topic_directions(
     directions
 }
 
-/// Before its first copy no record gives a topic its direction. The file of a pair names the active
-/// cluster, so the site that starts first must not take itself for the standby.
+/// Before a topic is first mirrored, the state topics have no direction for it. A pair's
+/// configuration file names the active cluster, so the site that starts first must not assume that
+/// it is the standby.
 fn direct_first_topics(
     directions: &mut BTreeMap<Arc<str>, Direction>,
     plan: &Plan,

@@ -1,4 +1,6 @@
-//! Says on which cluster each topic and each group works. Must not make a finding.
+//! Builds the report for `describe --groups` and the status page: the active cluster of each topic,
+//! and where each consumer group runs and how far it lags. It only describes, and raises no
+//! findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -117,7 +119,8 @@ fn describe_group(
         let offsets = states.map(|state| state?.offsets.get(topic).cloned());
         let offsets = offsets.map(Option::unwrap_or_default);
         let active = facts.active_side_of(topic);
-        // Kafka deletes the offsets of a topic with the topic, so those on the standby say nothing.
+        // Kafka deletes a topic's committed offsets with the topic, so those left on the standby
+        // are meaningless.
         let position = active
             .filter(|side| !facts.cluster(*side).lacks_topic(topic))
             .map(|side| {

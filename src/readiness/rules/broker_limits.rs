@@ -1,6 +1,6 @@
-//! The note of a switch about broker settings that are stricter on the destination. `status` leaves
-//! it out, because the two clusters may differ for years. Must not compare the settings:
-//! `domain::broker_limits` does.
+//! The readiness rule that warns, before a switch, about broker settings that are stricter on the
+//! destination. `status` omits it, because two clusters may differ like this for years.
+//! `domain::broker_limits` compares the settings.
 
 use truemirror_domain::broker_limits::{REMEDY, stricter_settings};
 use truemirror_domain::reasons::Code;

@@ -1,4 +1,9 @@
-//! Decides why one topic is not ready for a switch. Must not send a request, nor word a finding.
+//! Determines why a single topic is not ready for a switch: for example, a partition has failed,
+//! the topic is paused, or it was deleted on the source. `topic_findings` turns the cause into a
+//! message.
+//!
+//! Here a topic's *record* is its entry in the state topic, and the *pair* is the mirror in the
+//! opposite direction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +23,7 @@ use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_wire::reason_text;
 
-/// Why a topic is not ready. Findings of the same severity have this order.
+/// Why a topic is not ready. Findings of the same severity are sorted in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum UnreadyCause {
     /// A partition is FAILED, for a reason with this code.
@@ -27,17 +32,17 @@ pub(crate) enum UnreadyCause {
     Unprepared(Option<String>),
     /// The FAILED partitions wait for a repair that needs no operator.
     Repairing,
-    /// Another mirror has the topic, or has left it to its clients.
+    /// Another mirror is mirroring the topic, or has stopped it so that clients can use it.
     Refused(TopicObstacle),
-    /// The pair does not know which topic is the original.
+    /// It is not known which cluster of the pair has the original.
     NoActiveCluster,
-    /// The source has lost the original, and nothing proves an ordinary deletion.
+    /// The topic is gone from the source, and nothing shows that it was an ordinary deletion.
     SourceGone,
-    /// The source has deleted the original, which is not noted yet.
+    /// The topic was deleted on the source, and the state topic does not record that yet.
     Deleted,
-    /// The source has a new topic of that name, which is not noted yet.
+    /// The topic was recreated on the source, and the state topic does not record that yet.
     Recreated,
-    /// The source has the topic as a copy, whose original somebody has deleted.
+    /// The source's topic is itself a copy, and its original has been deleted.
     OnlyCopy,
     /// Only the source has the topic, and the source is the standby.
     OnlyAtStandby,
@@ -52,7 +57,7 @@ pub(crate) enum UnreadyCause {
 #[derive(Debug)]
 pub(crate) struct Problem {
     pub(crate) cause: UnreadyCause,
-    /// The words about the first partition with this cause, if the cause is about partitions.
+    /// A description of the first affected partition, if the cause concerns partitions.
     pub(crate) detail: String,
     /// The reason of that partition, if it is FAILED.
     pub(crate) reason: Reason,
@@ -73,7 +78,7 @@ impl From<UnreadyCause> for Problem {
 pub(crate) enum PlannedRole {
     /// The topic would move with a switch.
     Moves,
-    /// The topic is not copied, for this cause.
+    /// The topic is not being mirrored, for this cause.
     Stuck(UnreadyCause),
     /// The plan adds nothing to the direction of the topic.
     Unchanged,
@@ -84,7 +89,7 @@ impl PlannedRole {
         let may_belong_to_source = direction == Direction::Open && phase == Phase::New;
         match act {
             Act::Copy | Act::Claim | Act::Wait(WaitCause::OldView) => Self::Moves,
-            // A topic that may belong to the source must not pass for ready.
+            // A topic that may be active on the source must not be reported as ready.
             Act::Wait(WaitCause::PairUnread | WaitCause::LogUnread) if may_belong_to_source => {
                 Self::Moves
             }
@@ -118,7 +123,8 @@ pub(crate) struct TopicFacts<'f> {
 impl TopicFacts<'_> {
     pub(crate) fn problem(&self) -> Option<Problem> {
         if self.source_lacks_topic() {
-            // Only a topic that a record knows may be called a copy: the remedy deletes it.
+            // Only a topic that a state topic knows may be called a copy, because the remedy
+            // deletes it.
             let is_copy = self.record.is_some() || self.pair_knows_destination_topic();
             let cause = if self.survivor > Survivor::None {
                 UnreadyCause::Deleted
@@ -284,7 +290,7 @@ mod tests {
         })
     }
 
-    /// The record of a topic whose configs are held.
+    /// The state record of a topic whose configs are overridden.
     fn record(desired: DesiredState, source_topic_id: TopicId) -> Option<TopicValue> {
         Some(TopicValue {
             desired,
@@ -383,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_needs_no_operator_unless_a_partition_has_an_obstacle_or_a_writer() {
+    fn a_repair_needs_no_operator_unless_it_is_blocked_or_has_a_foreign_writer() {
         let failed = |code: &str| UnreadyCause::Failed(Some(code.to_owned()));
 
         for (reason, expected) in [
@@ -405,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_topic_that_a_record_knows_is_a_copy_without_its_original() {
+    fn a_topic_counts_as_gone_from_the_source_only_if_it_was_mirrored() {
         let stopped = DesiredState::Stopped;
         let cases = [
             (
@@ -428,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_an_earlier_turn_does_not_make_the_original_gone() {
+    fn a_topic_id_from_an_earlier_mirroring_period_does_not_imply_recreation() {
         let cause = cause_after(|case| {
             case.source = listing(OTHER, 2);
             case.record.as_mut().unwrap().restored_configs.clear();
@@ -437,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_of_a_pair_moves_unless_the_plan_knows_better() {
+    fn the_plan_of_a_pair_decides_whether_a_topic_moves_or_is_stuck() {
         use PlannedRole::{Moves, Stuck, Unchanged};
         use WaitCause::{Deleted, NoActiveCluster, OnlyAtStandby, PairUnread};
 

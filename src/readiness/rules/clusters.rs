@@ -1,4 +1,5 @@
-//! The findings about whole clusters: one is unreachable, or is not the expected one.
+//! The readiness rules about a whole cluster: it is unreachable, denies access to truemirror, or is
+//! not the cluster that the mirror expects.
 
 use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::reasons::Code;
@@ -72,7 +73,7 @@ pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Ve
     findings
 }
 
-/// The finding about a cluster that has not answered. Only one verdict of a pair has it.
+/// The finding about a cluster that has not responded. Only one of a pair's two verdicts gets it.
 fn unanswered(facts: &MirrorFacts<'_>, cluster: &ClusterFacts, remedy: String) -> Option<Finding> {
     let Seen::Unknown(error) = &cluster.contact else {
         return None;
@@ -103,8 +104,8 @@ fn unanswered(facts: &MirrorFacts<'_>, cluster: &ClusterFacts, remedy: String) -
     facts.leads().then_some(finding)
 }
 
-/// A mirror that has moved all of its topics needs no cluster for a switch, and its source may
-/// be shut down for good. But an unreachable cluster still hides what is left to do.
+/// Once all its topics have moved, a mirror has nothing left to switch, and its source may be shut
+/// down permanently. But an unreachable cluster still hides any remaining work.
 pub(crate) fn unreachable_after_move(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     if facts.pairing.is_some() || facts.leads() || facts.cluster(side).listing.is_known() {
         return None;

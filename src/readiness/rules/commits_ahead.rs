@@ -1,5 +1,7 @@
-//! The findings about topics whose copies can lack the results of work that groups have committed.
-//! Must not decide which topics these are: the job that copies the commits records them.
+//! The readiness rule for consumer offsets that were synced ahead of the mirrored records. An
+//! application may have committed its input offsets while its output has not reached the
+//! destination yet, so it would skip that work after a failover. The offset sync job records the
+//! affected topics in the state topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ pub(crate) fn commits_ahead(facts: &MirrorFacts<'_>) -> Vec<Finding> {
 
     let mirrored = facts.states.unstopped_topics(facts.mirror);
 
-    // A stop that has left no record at the source has brought all results too.
+    // A stop that left no records on the source has also mirrored all output.
     let mut incomplete: BTreeSet<_> = unsettled_results(facts).into_keys().collect();
     incomplete.extend(facts.states.running_stops(facts.mirror).into_keys());
 

@@ -1,5 +1,6 @@
-//! Hands the facts of both clusters to `domain::comparison`, and adds what the sync jobs have
-//! found. Must not word a finding: `differences` does.
+//! Collects the differences between the two clusters for a readiness check. It passes the facts on
+//! partitions and groups to `domain::comparison`, and adds the problems that the sync jobs have
+//! reported. `differences` turns the result into findings.
 
 use truemirror_domain::comparison::{
     Comparison, CopyLog, Difference, OriginalLog, PartitionFacts, Replicas, partition_differences,
@@ -66,7 +67,7 @@ pub(crate) fn compare_clusters(
         unchecked.add(LOGS, Some(&name.topic), cause.clone());
     }
 
-    // `standby_start` judges a topic that has been under its own retention.
+    // `standby_start` handles topics whose own retention has been in effect.
     of_logs.retain(|one| {
         let late_start = one.offsets_of(DifferenceKind::LogStartsLate);
         late_start.is_none_or(|(name, _)| !facts.may_have_been_writable(&name.topic))

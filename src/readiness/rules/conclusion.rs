@@ -1,4 +1,5 @@
-//! The rules that need the verdicts on both mirrors of a pair.
+//! The last step of a readiness check. A pair has two mirrors, one per direction, and each gets its
+//! own report (its *verdict*). These rules need both verdicts, or apply to both.
 
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
@@ -9,8 +10,8 @@ use crate::verdict::{Finding, Severity, Verdict};
 
 const REMEDY: &str = "wait. If this persists, run this on the truemirror host: truemirror check";
 
-/// Completes the verdicts on the mirrors of a pair. A doubt about the direction of a topic concerns
-/// the loss of both, although only one verdict has its finding.
+/// Completes the verdicts of a pair. If a topic's direction is uncertain, the potential loss is
+/// unknown for both mirrors, although only one verdict has the finding.
 pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
     let mut findings = inspections.iter().flat_map(|one| &one.verdict.findings);
     let doubt = if !unread.is_empty() {
@@ -39,8 +40,8 @@ pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Ver
     verdicts
 }
 
-/// An ended topic holds up a switch in either direction, so the mirror that a switch would use must
-/// not look ready.
+/// A topic that is gone from both clusters blocks a switch in either direction, so the mirror that
+/// a switch would use must not look ready.
 fn move_ended_topics_to_leader(verdicts: &mut [Verdict]) {
     let [first, second] = verdicts else {
         return;
@@ -59,13 +60,15 @@ fn move_ended_topics_to_leader(verdicts: &mut [Verdict]) {
     }
 }
 
-/// Says in a verdict that the state topics at these sides of this site's mirror are not read.
+/// Adds findings for the state topics that are not fully read. `unread` refers to the sides of this
+/// site's mirror.
 fn add_unread_states(verdict: &mut Verdict, unread: &[Side]) {
     if unread.is_empty() {
         return;
     }
 
-    // The unread records may have decided the direction, and a start would then turn it.
+    // The unread records may already decide the direction, and `truemirror start` would then
+    // reverse it.
     for finding in &mut verdict.findings {
         if finding.is(Code::Undecided) || finding.is(Code::Conflict) {
             REMEDY.clone_into(&mut finding.remedy);
@@ -79,7 +82,7 @@ fn add_unread_states(verdict: &mut Verdict, unread: &[Side]) {
     }
 }
 
-/// An obstacle if the state topic at this side has the records of the mirror in `verdict`.
+/// It is a blocker if the state topic on this side holds the records of the verdict's mirror.
 fn finding_about(verdict: &Verdict, side: Side) -> Finding {
     let has_its_records = verdict.is_local == (side == Side::Destination);
     let (severity, cluster) = if has_its_records {

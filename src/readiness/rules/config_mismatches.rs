@@ -1,5 +1,6 @@
-//! The findings about configs that a switch or a failover could not give the source's values. Must
-//! not compare configs.
+//! The readiness rule for topic configs that a switch or failover could not restore to the source's
+//! values. It reports the mismatches recorded in the state topic, with the commands that correct
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +72,7 @@ fn mismatch_finding(
     Some(Finding::new(Severity::Task, code, text.join("\n"), remedy.join("\n")).about(topics))
 }
 
-/// A single command has all values, so a retention limit never applies without its policy.
+/// One command sets all values, so that a retention limit never applies without its cleanup policy.
 fn correction(facts: &MirrorFacts<'_>, topic: &str, mismatches: &[ConfigMismatch]) -> String {
     let configs = mismatches
         .iter()

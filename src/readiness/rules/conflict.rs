@@ -1,5 +1,6 @@
-//! The finding about a conflict: the last command of each site, and the records that only each
-//! cluster has.
+//! The readiness rule for a split brain (a *conflict*), where both clusters of a pair have become
+//! active for the same topic. To help the operator choose a cluster, it reports each site's last
+//! switch or failover, and how many records exist only on each cluster.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use super::words::{for_command, in_words};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
-/// A conflict is about both mirrors, so only the verdict on the mirror of this site has it.
+/// A conflict concerns both mirrors of the pair, so it is reported only once, for this site's
+/// mirror.
 pub(crate) fn conflict_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let (pairing, plan) = facts.pairing.zip(facts.plan)?;
     if !facts.is_local || facts.conflicts.is_empty() {
@@ -32,7 +34,7 @@ pub(crate) fn conflict_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
             latest_command(destination_commands),
         ),
     ];
-    // The order of the names does not depend on who asks, so both sites show the same text.
+    // Sort by name, so that both sites show the same text.
     sites.sort();
 
     let words = in_words(&topics);
@@ -50,7 +52,7 @@ pub(crate) fn conflict_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
     );
     let mut clusters = [facts.source, facts.destination].into_iter();
     let remedy = match clusters.find(|cluster| cluster.listing.is_unknown()) {
-        // A start is refused until both clusters answer.
+        // `truemirror start` is rejected until both clusters are reachable.
         Some(silent) => format!(
             "move all clients to one cluster\n\
              when {} is reachable again, get the command that resolves the conflict from: \
@@ -79,8 +81,8 @@ fn describe_site(facts: &MirrorFacts<'_>, side: Side, command: String) -> String
     }
 }
 
-/// The number of offsets that one cluster has behind the records that both are known to have.
-/// Control records count too, so it is an upper limit of records. `None` if an end is unknown.
+/// The number of offsets on one cluster after the last record that both are known to have. Control
+/// records count too, so this is an upper bound on records. `None` if an end offset is unknown.
 fn count_unshared_offsets(facts: &MirrorFacts<'_>, side: Side) -> Option<i64> {
     let mut count = 0_i64;
     for name in facts.conflicts {

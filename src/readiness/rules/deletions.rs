@@ -1,5 +1,6 @@
-//! Takes the advice to delete a topic through the [gate](truemirror_domain::gate). Must not word
-//! the other remedies of a finding.
+//! Decides whether a readiness finding may suggest a command that deletes topics. The command is
+//! offered only if the [gate](truemirror_domain::gate), which guards every destructive action,
+//! confirms that the other cluster has all their records.
 
 use std::sync::Arc;
 
@@ -15,12 +16,12 @@ use crate::verdict::Finding;
 pub(crate) enum Deletion {
     /// The other cluster has all of their records. This command deletes them.
     Harmless { command: String },
-    /// At most so many records exist only in these topics; `None` if the number is unknown.
+    /// At most this many records exist only in these topics; `None` if the number is unknown.
     Destroys { records: Option<u64> },
 }
 
 impl Deletion {
-    /// Marks a finding whose remedy was worded for this deletion.
+    /// Flags the finding if its remedy suggests this deletion.
     pub(crate) fn marking(&self, finding: Finding) -> Finding {
         Finding {
             advises_deletion: matches!(self, Self::Harmless { .. }),
@@ -38,7 +39,7 @@ impl Deletion {
     }
 }
 
-/// Judges the deletion of as many of these topics as one command names.
+/// Evaluates deleting these topics, or as many of them as fit into one command.
 pub(crate) fn judge_deletion(facts: &MirrorFacts<'_>, side: Side, topics: &[Arc<str>]) -> Deletion {
     let topics = for_command(topics);
     let own_records = topics.iter().try_fold(0_u64, |sum, topic| {

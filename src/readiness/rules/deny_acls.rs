@@ -1,4 +1,5 @@
-//! Names the deny ACLs that keep truemirror itself out of a topic. No grant overrides them.
+//! Finds the Deny ACLs that keep truemirror itself from accessing a topic. No grant can override
+//! them, so the remedy of a readiness finding must tell the operator to remove them first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

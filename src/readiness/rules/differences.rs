@@ -1,5 +1,9 @@
-//! Words the differences between both clusters as findings, and gives each kind its severity. Must
-//! not send a request.
+//! Turns the differences between the two clusters (in logs, consumer offsets, configs and ACLs)
+//! into readiness findings. Differences of the same kind become one finding, with a severity, a
+//! message and a remedy.
+//!
+//! A difference is *noted* when it is saved in the state topic, and *lasting* once it has persisted
+//! beyond a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +45,7 @@ pub(crate) fn difference_findings(
     let mut findings = Vec::new();
     let mut by_kind = BTreeMap::new();
     for (subject, reported) in comparison.reported(noted) {
-        // The survey of the topics reports these, together with the stored failures.
+        // The topic rules report these, together with the failures stored in the state topic.
         if subject.kind == Kind::TopicFailed {
             continue;
         }
@@ -76,7 +80,8 @@ pub(crate) fn difference_findings(
             )
         };
 
-        // A full note may leave topics out, so its finding concerns the whole mirror.
+        // If the state topic holds the maximum number of differences of this kind, some topics may
+        // be missing, so the finding applies to the whole mirror.
         let noted_of_kind = noted.keys().filter(|subject| subject.kind == alike.kind);
         if noted_of_kind.count() < NOTED_OF_KIND {
             finding = finding.about(alike.topics);
@@ -86,12 +91,12 @@ pub(crate) fn difference_findings(
     findings
 }
 
-/// A difference that makes a switch fail or a group skip is a blocker, unless it is likely to
-/// pass by itself.
+/// A difference that would make a switch fail, or a group skip records, is a blocker unless it is
+/// likely to resolve itself.
 fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> Severity {
     let name = subject.name.as_deref().unwrap_or_default();
     match subject.kind {
-        // An election ends soon, and so do a stopped consumer's session and a first sync.
+        // A leader election, a stopped consumer's session and a first offset sync all end soon.
         Kind::NoLeader | Kind::GroupOnStandby | Kind::OffsetMissing if !is_lasting => Wait,
         Kind::LogBehind => Wait,
         Kind::JobFailed if is_retried_by_switch(subject) && !facts.active_at_source.is_empty() => {

@@ -1,5 +1,6 @@
-//! The notes about copies that are less durable than their originals, with the commands that raise
-//! their replication factor and their `min.insync.replicas`.
+//! The readiness rule for mirrored topics that are less durable on the destination than on the
+//! source. Its findings include the commands that raise the replication factor and
+//! `min.insync.replicas`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 /// Kafka's tool reads a reassignment only from a file.
 const PLAN_FILE: &str = "reassignment.json";
 
-/// The most partitions of one reassignment. The next verdict has the command for further ones.
+/// The maximum number of partitions in one reassignment. The next report has the command for the
+/// rest.
 const REASSIGNED_AT_ONCE: usize = 50;
 
 const DURABILITY: Check = Check {
@@ -30,7 +32,7 @@ const DURABILITY: Check = Check {
     subject: "min.insync.replicas",
 };
 
-/// By topic: a number at both clusters.
+/// By topic: a value on each cluster.
 type Numbers = BTreeMap<Arc<str>, BySide<i64>>;
 
 /// The rack of each broker.
@@ -215,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_replicas_keep_the_old_ones_and_follow_the_leader() {
+    fn new_replicas_are_added_on_the_brokers_after_the_preferred_leader() {
         let ids = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
         let brokers = Racks::from([1, 2, 3].map(|id| (BrokerId(id), None)));
 

@@ -1,4 +1,7 @@
-//! The findings about rescues whose repair still waits for approval. Must not read a rescue topic.
+//! The readiness rules for *early rescues*. While the repair of a diverged topic waits for
+//! approval, truemirror already copies the records that exist only on the standby to a rescue
+//! topic, before retention can delete them. These findings say whether that copy is complete, going
+//! by the state topic alone.
 
 use std::sync::Arc;
 
@@ -19,7 +22,7 @@ fn is_undecided(facts: &MirrorFacts<'_>, rescue: &EarlyRescue) -> bool {
     )
 }
 
-/// False for a rescue topic whose records have stayed in their topic, or still may.
+/// False for a rescue topic whose records are still in their original topic, or may yet stay there.
 pub(crate) fn has_records_to_replay(facts: &MirrorFacts<'_>, rescue_topic: &Arc<str>) -> bool {
     let early = facts.states.early_rescue(rescue_topic);
     early.is_none_or(|early| !is_undecided(facts, &early) && !early.is_redundant())

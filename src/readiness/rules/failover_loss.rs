@@ -1,4 +1,6 @@
-//! The loss of a failover now, as a part of the verdict. Must not count records: `loss` does.
+//! Works out how much data a failover would lose right now, in records and in time, for the
+//! readiness report. It adds up the per-partition counts from `loss`, and marks the result as
+//! unknown wherever a bound cannot be proven.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
 
-/// The loss of a failover of the `moving` topics, with the doubts that these `findings` raise.
+/// The loss from failing over the `moving` topics. Some of the `findings` make it unknown.
 pub(crate) fn failover_loss(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,
@@ -25,7 +27,7 @@ pub(crate) fn failover_loss(
     let has = |code| findings.iter().any(|finding| finding.is(code));
     let leaves_topics_out = has(Code::NotMirrored) || selected_only_there(facts, moving).is_some();
 
-    // The measurement looks only at the ends of the moving logs.
+    // The measurement covers only the ends of the moving topics' logs, so it misses these cases.
     let doubts = [
         leaves_topics_out.then_some(Unknown::TopicsLeftOut),
         has(Code::StandbyStartsLate).then_some(Unknown::StandbyStartsLate),
@@ -58,8 +60,8 @@ fn age_of(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> Option<Duratio
     facts.measured.observations.get(partition)?.age
 }
 
-/// True if a missing replica may hold the source's high watermark back. The owner measures the
-/// age by that offset, so the records above it can be older.
+/// True if an out-of-sync replica may be holding back the source's high watermark. The copy's age
+/// is measured against that offset, so the records above it can be older.
 fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
     let topic = facts.source.listed_topic(&partition.topic);
     let listed = topic.and_then(|topic| topic.partitions.get(&partition.partition));
@@ -69,7 +71,8 @@ fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
         && log.is_some_and(|log| log.log_end > log.high_watermark)
 }
 
-/// Nobody can count the records of a silent source, but the owners know the age of the copies.
+/// The records of an unreachable source cannot be counted, but the mirroring processes still know
+/// the age of the copies.
 fn loss_of_silent_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -> Loss {
     // A mirror that has never run does not even know the topics of its source.
     if moving.is_empty() {
@@ -103,8 +106,8 @@ fn loss_of_silent_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -
     of_copies.with_unlisted(facts.setup.mirror.metadata_refresh_interval)
 }
 
-/// The loss in the partitions that one cluster lists for these topics. A topic without partitions
-/// there is unknown.
+/// Sums the loss over the partitions that `cluster` lists for these topics. It is unknown for a
+/// topic without partitions there.
 fn sum_over(
     topics: &BTreeSet<Arc<str>>,
     cluster: &ClusterFacts,

@@ -1,5 +1,6 @@
-//! The findings about FAILED partitions: repairs that run, and failures that need an operator.
-//! Must not group the topics: `topics` does.
+//! Builds the readiness findings for FAILED partitions, where mirroring has stopped: either an
+//! automatic repair is in progress, or an operator has to act. `topics` has already grouped the
+//! topics by cause.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ pub(crate) fn repair_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Fi
     Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
 }
 
-/// The finding for topics that truemirror cannot prepare. It needs no `recover` to try again.
+/// The finding for topics that truemirror cannot create or configure on the destination. It retries
+/// automatically, without `recover`.
 pub(crate) fn preparation_finding(
     facts: &MirrorFacts<'_>,
     partition: &str,
@@ -44,7 +46,8 @@ pub(crate) fn preparation_finding(
     }
 }
 
-/// One finding for all `topics` with the code of `reason`, which is that of `partition`.
+/// One finding for all `topics` that failed with the same code. `partition` and its `reason` serve
+/// as the example.
 pub(crate) fn failure_finding(
     facts: &MirrorFacts<'_>,
     partition: &str,
@@ -88,7 +91,7 @@ pub(crate) fn failure_finding(
             reason.facts.clone(),
             format!("{step}; truemirror then repairs {destination}, or asks for approval here"),
         ),
-        // Of the stored reasons, only a difference has its remedy as a part.
+        // Among the stored reasons, only a divergence has a separate remedy.
         _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => {
             let repair = format!(
                 "do not delete the topic on {destination} manually: it may have records that \

@@ -1,4 +1,5 @@
-//! The finding about a `finish` that is recorded, but not yet complete at both sites.
+//! The readiness rule for a `truemirror finish` (the permanent end of mirroring) that has been
+//! recorded but is not yet complete at both sites. Until it is, truemirror must keep running.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! The finding about topics whose initial sync is not complete.
+//! The readiness rule for topics whose initial sync is not complete. It is complete once the
+//! destination has reached the *first ends*, the end offsets that the source had when mirroring
+//! began.
 
 use std::sync::Arc;
 
@@ -18,7 +20,7 @@ const INITIAL_SYNC: Check = Check {
     subject: "the progress of the initial sync",
 };
 
-/// The sum of the ends of all copies.
+/// The sum of the end offsets of all mirrored partitions on the destination.
 pub(crate) fn copied_offsets(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Result<i64, Unread> {
     facts.source.listing.require()?;
 
@@ -64,7 +66,7 @@ pub(crate) fn first_copy_finding(
     Some(Finding::new(Severity::Wait, Code::FirstCopy, text, remedy).about(topics))
 }
 
-/// The offsets that a copy lacks below the ends that its source had when the copy began.
+/// How many offsets the copy is still missing below the source's initial end offsets.
 fn rest_of_first_copy(
     facts: &MirrorFacts<'_>,
     topic: &Arc<str>,
@@ -76,7 +78,8 @@ fn rest_of_first_copy(
         copy_ends.clear();
     }
 
-    // A source that has lost its tail ends below its first ends, which no copy can reach then.
+    // A source that has lost its tail ends below its initial end offsets, which the copy can then
+    // never reach.
     let source_ends = facts.end_offsets(Side::Source, topic);
     if source_ends.is_ok_and(|ends| missing_below(&ends, &copy_ends) == 0) {
         return Ok(0);

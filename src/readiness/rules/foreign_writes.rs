@@ -1,5 +1,6 @@
-//! Explains a copy that is ahead of its source by the record of a client. The mirror itself notices
-//! such a record only at its next refresh.
+//! The readiness rule that detects a producer writing to the standby. If a mirrored partition is
+//! ahead of its source, it checks whether a client wrote the first extra record. The mirror itself
+//! would notice only at its next refresh.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::unchecked::{Check, Unchecked};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
-/// The most logs that one verdict reads.
+/// The maximum number of logs that one report reads.
 const MOST_READS: usize = 8;
 
 const FOREIGN_WRITES: Check = Check {
@@ -23,7 +24,8 @@ const FOREIGN_WRITES: Check = Check {
     subject: "who has written the last records on the standby",
 };
 
-/// For the first topics with a MIRRORING copy that is ahead: the first offset beyond the source.
+/// The records to examine: for the first few topics with a MIRRORING partition that is ahead, the
+/// first offset beyond the source's end.
 pub(crate) fn unexplained_records(
     facts: &MirrorFacts<'_>,
     of_logs: &[Difference],

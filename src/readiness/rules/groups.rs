@@ -1,5 +1,6 @@
-//! Compares the synced groups on both clusters: their offsets, their members, and the topics that
-//! they read.
+//! Compares the synced consumer groups on both clusters for a readiness check. It finds committed
+//! offsets that differ, groups with members on both clusters, and groups that also consume a topic
+//! that is not mirrored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub(crate) fn syncs_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> boo
         && facts.source.listing.is_known()
 }
 
-/// The groups in the note about differences.
+/// The groups for which the state topic records a difference.
 pub(crate) fn noted_groups(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
     let subjects = facts.states.differences(facts.mirror).into_keys();
     subjects
@@ -46,9 +47,9 @@ pub(crate) fn noted_groups(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
-/// True if the offsets of a mirrored topic may never have been synced. Only the mirror's
-/// coordinator knows that. Other processes go by the note about the initial sync, which the
-/// coordinator removes when it compares the groups.
+/// True if the consumer offsets of a mirrored topic may never have been synced. Only the mirror's
+/// coordinator knows for sure. Other processes rely on the state topic's entry for the initial
+/// sync, which the coordinator removes when it compares the groups.
 pub(crate) fn awaits_first_sync(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> bool {
     let mirrored = survey.mirrored();
     let is_unsynced = match &facts.measured.jobs {
@@ -64,8 +65,9 @@ pub(crate) fn awaits_first_sync(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
     is_unsynced && facts.setup.mirror.groups.sync
 }
 
-/// The selected group names, unless the source is known to list all groups. It does so for a
-/// principal that may read its ACLs, because both need Describe on the cluster.
+/// The selected group names whose visibility must be tested; `None` if the source is known to list
+/// all groups. It does so for a principal that may read its ACLs, because both need Describe on the
+/// cluster.
 pub(crate) fn group_scopes_to_probe(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
@@ -212,7 +214,7 @@ fn compare_group(
     Ok(found)
 }
 
-/// With a prefix, each cluster is meant to have its own consumers.
+/// With a topic prefix, each cluster is expected to have its own consumers.
 fn members_on_both(
     facts: &MirrorFacts<'_>,
     group: &str,
@@ -236,8 +238,8 @@ fn members_on_both(
     )
 }
 
-/// The topics that the groups of the `moving` topics read too, and that no mirror brings along.
-/// With a prefix, no application moves as a whole.
+/// The unmirrored topics that the groups of the `moving` topics also consume. This does not apply
+/// with a topic prefix, where applications do not move as a whole.
 fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Difference> {
     if facts.has_prefix() {
         return Vec::new();

@@ -1,6 +1,6 @@
-//! The findings about selected topics that the listing of the source lacks. An authorizer leaves
-//! out the topics that truemirror may not describe, so only a question by name tells a hidden topic
-//! from one that does not exist.
+//! The readiness rules for selected topics that are missing from the source's metadata. Brokers
+//! omit the topics that truemirror may not describe, so only a request by name can tell a hidden
+//! topic from one that does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{Note, Obstacle, Wait};
 
-/// The most patterns that a sentence names.
+/// The maximum number of patterns named in one message.
 const PATTERNS_IN_SENTENCE: usize = 5;
 
-/// The answers of the source. A name without an answer is missing.
+/// The source's response for each name. Names without a response have no entry.
 type Answers = BTreeMap<Arc<str>, Visibility>;
 
 /// Whether the source has an authorizer, with its ACLs if truemirror may read them.
@@ -74,7 +74,8 @@ fn is_surely_visible(facts: &MirrorFacts<'_>, name: &str) -> bool {
 fn probed_patterns<'f>(facts: &MirrorFacts<'f>) -> Vec<PatternProbes<'f>> {
     let filter = &facts.setup.mirror.topics.filter;
     match source_authorizer(facts) {
-        // A switch would not use this mirror, or a finding says that the source is silent.
+        // A switch would not use this mirror, or another finding says that the source is
+        // unreachable.
         _ if !facts.leads() || facts.source.listing.is_unknown() => Vec::new(),
         Authorizer::Absent => Vec::new(),
         Authorizer::Shown(acls) => pattern_probes(filter, acls),
@@ -111,8 +112,8 @@ pub(crate) fn hidden_topics(facts: &MirrorFacts<'_>) -> HiddenTopics {
     }
 }
 
-/// The topics that `include` names or that the mirror copies, and that the source has not
-/// listed. Of a silent source, only those without a copy.
+/// The topics that `include` names or that are being mirrored, but that the source has not listed.
+/// If the source is unreachable, only those that the destination does not have.
 fn unlisted_topics(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
     let selector = &facts.situation.selector;
     let mut names = named_topics(selector.filter());
@@ -176,8 +177,8 @@ fn unanswered_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Fi
     Some(Finding::new(Wait, Code::TopicHidden, text, remedy).about(topics))
 }
 
-/// A name without a topic loses nothing, but it can be a typing error for a topic that is not
-/// copied then.
+/// A name that matches no topic is harmless in itself, but it may be a typo for a topic that is
+/// then not mirrored.
 fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<Finding> {
     // A topic with a copy or a record has its own finding.
     topics.retain(|name| {
@@ -196,7 +197,7 @@ fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<
     Some(Finding::new(Note, Code::TopicAbsent, text, remedy).about(topics))
 }
 
-/// One note for all patterns with the same doubt.
+/// One note for all patterns that are uncertain for the same reason.
 fn pattern_findings(
     facts: &MirrorFacts<'_>,
     patterns: &[PatternProbes<'_>],
@@ -262,7 +263,7 @@ fn pattern_finding(facts: &MirrorFacts<'_>, doubt: Doubt, patterns: &[&str]) -> 
     }
 }
 
-/// The commands that let truemirror copy all matches of these patterns.
+/// The commands that allow truemirror to mirror all topics that match these patterns.
 fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
     let scopes: BTreeSet<_> = patterns.iter().flat_map(|text| Scope::of(text)).collect();
     let scopes = scopes.iter().filter(|scope| scope.can_have_topics());
@@ -289,7 +290,7 @@ fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
     commands.join("; ")
 }
 
-/// `None` if truemirror surely sees all matches of the pattern.
+/// `None` if truemirror is certain to see all topics that match the pattern.
 fn doubt_about(
     probes: &PatternProbes<'_>,
     answers: &Answers,
@@ -318,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_checked_only_by_an_answer_for_each_of_its_names() {
+    fn a_pattern_is_verified_only_if_all_its_probe_names_are_visible() {
         let acls = BTreeSet::new();
         let shown = Authorizer::Shown(&acls);
         let unknown = Authorizer::Unknown;

@@ -1,5 +1,6 @@
-//! The note about revocations that do not reach the destination between two switches. Must not
-//! decide which: `domain::migration::acls` does.
+//! The readiness rule for ACL changes that were deliberately not synced. While a migration is
+//! partly done, a removed ACL or a new Deny ACL on the source could lock out an application that
+//! has already moved. `domain::migration::acls` decides which changes are withheld.
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;

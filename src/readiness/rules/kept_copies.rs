@@ -1,5 +1,7 @@
-//! The note that lists the copies of topics that are no longer mirrored, and the actions for a
-//! deletion or a deselection that looks like a mistake.
+//! The readiness rules for topics that are no longer mirrored because they were deleted, deselected
+//! or finished. The destination keeps its copies, and a note lists them with their *outlook*: when
+//! each expires, or why it is kept. A deletion or deselection that looks like a mistake gets its
+//! own finding.
 
 use std::sync::Arc;
 
@@ -17,10 +19,10 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{Note, Task};
 
-/// The most lines with which the note lists topics.
+/// The maximum number of lines in the list of topics.
 const LISTED_LINES: usize = 50;
 
-/// The topics on the destination that have the records of topics that are no longer mirrored.
+/// The destination's topics that hold records of topics that are no longer mirrored.
 #[derive(Default)]
 struct KeptTopics {
     deleted: Vec<(Arc<str>, KeptCopy)>,
@@ -28,7 +30,7 @@ struct KeptTopics {
     old_records: Vec<(Arc<str>, Outlook)>,
     deselected: Vec<Arc<str>>,
     finished: Vec<Arc<str>>,
-    /// The finished names under which the source has a new topic.
+    /// Finished topics whose name the source has reused for a new topic.
     reused: Vec<Arc<str>>,
 }
 
@@ -167,7 +169,8 @@ impl KeptTopics {
             .collect()
     }
 
-    /// `None` also while a state topic is not read to its end: it may have a failover of a copy.
+    /// Also `None` while a state topic is not fully read, because it may record a failover to one
+    /// of these copies.
     fn cleanup_command(&self, facts: &MirrorFacts<'_>) -> Option<String> {
         let (names, clearances): (Vec<_>, Vec<_>) = self.removable().into_iter().unzip();
         let clearance = clearances
@@ -234,7 +237,7 @@ pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
         .collect()
 }
 
-/// Deselecting every topic of a mirror is more likely a typing error than routine work.
+/// Deselecting every topic of a mirror is more likely a typo than routine work.
 fn empty_selection(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
     let mirror = facts.mirror;
     let has_other_topics = || {

@@ -1,5 +1,6 @@
-//! Finds the last switch or failover in the state topics. Must not compare the times of two sites:
-//! the direction of the topics says whose command counts.
+//! Finds the last switch or failover in the state topics, for the readiness report. The clocks of
+//! the two sites are never compared. Instead, the command that counts is the one at the site whose
+//! cluster is active.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ fn active_side(facts: &MirrorFacts<'_>) -> Option<Side> {
     }
 }
 
-/// A mirror without a pair records no command, but the watch on its source begins when a stop
-/// ends.
+/// A mirror without a pair records no commands. But it starts monitoring its source for late writes
+/// when a stop completes, which gives the time.
 fn last_stop(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     let times = facts.states.pick_topics(facts.mirror, |record| {
         Some(record.source_watch.as_ref()?.began_ms)
@@ -110,7 +111,7 @@ fn last_command_at(
         .filter_map(|commands| commands.own)
         .map(|command| (kind_of(command.cause), command.time_ms));
 
-    // Of equal times the last one wins, which has the kind.
+    // On a tie, `max_by_key` returns the last element, whose kind is known.
     accepted.chain(own).max_by_key(|(_, time_ms)| *time_ms)
 }
 

@@ -1,6 +1,6 @@
-//! The rules that a switch applies once more before its point of no return: no group may skip a
-//! record, and no application may lose access by a failed ACL sync. A difference gets no grace
-//! period here.
+//! The final check that a switch runs just before its point of no return: no consumer group may
+//! skip records, and no application may lose access because the ACL sync failed. Unlike in the
+//! regular readiness report, differences get no grace period.
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
@@ -66,14 +66,14 @@ pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Fi
     findings
 }
 
-/// The verdict on the switch has counted on the ACL sync. Other missing permissions were part of
-/// that verdict, and the operator may have waived them.
+/// The switch's earlier readiness check assumed that the ACL sync would work. Other missing
+/// permissions were already reported then, and the operator may have waived them.
 fn unsynced_permissions(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,
     unchecked: &mut Unchecked,
 ) -> Vec<Finding> {
-    // ACLs that truemirror may not list have their note in the verdict.
+    // ACLs that truemirror may not list were already reported by the earlier check.
     for cluster in [facts.source, facts.destination] {
         if let Seen::Unknown(cause @ Unread::Unreachable(_)) = &cluster.access {
             unchecked.add(PERMISSIONS, None, cause.clone());

@@ -1,6 +1,7 @@
-//! The findings about groups that move later than one of their topics, and would skip records
-//! there. Since that topic's switch, somebody may have committed for the group on the new cluster,
-//! retention may have deleted records, and the topic may have got more partitions.
+//! The readiness rule for consumer groups that move after one of their topics has been switched,
+//! and would skip records on the new cluster. Since that switch, someone may have committed an
+//! offset for the group there, retention may have deleted records, or partitions may have been
+//! added.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,8 +34,8 @@ enum Cause {
     Ahead,
     /// The new cluster has deleted the records.
     Deleted,
-    /// Like `Ahead`, but only the new cluster has the records. That is also how a group looks whose
-    /// consumers of this topic have moved and are stopped now.
+    /// Like `Ahead`, but only the new cluster has the skipped records. A group also looks like this
+    /// if its consumers of the topic have moved and are now stopped.
     AheadInNewRecords,
     /// The group has no offset in a partition that was added on the new cluster.
     NewPartition,
@@ -55,7 +56,7 @@ pub(crate) fn late_groups<'f>(facts: &MirrorFacts<'f>) -> Vec<LateGroup<'f>> {
 
     let mut late = Vec::new();
     for (name, source) in facts.details.groups.source.listed.known() {
-        // The rule about the groups that are left behind reports a group that is unknown.
+        // `left_groups` reports a group that could not be read.
         let Ok(destination) = facts.details.groups.destination.require(name) else {
             continue;
         };

@@ -1,5 +1,6 @@
-//! The task about records that a forgotten producer has written to the source of a moved topic,
-//! with the steps that bring them over. Must not read a log: `failover::source_watch` does.
+//! The readiness rule for records that a forgotten producer wrote to the old cluster after a switch
+//! or failover, with the steps to copy them to the new one. `failover::source_watch` detects these
+//! records and saves the result in the state topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,8 +130,8 @@ pub(crate) fn reverse_mirrors<'f>(facts: &MirrorFacts<'f>) -> Vec<(Arc<str>, &'f
         .collect()
 }
 
-/// The tasks for the rescue topics that reverse mirrors have left on the source. Their repair
-/// has ended the task about the late records.
+/// The findings for rescue topics that reverse mirrors have left on the source. They replace the
+/// finding about late records once the reverse mirror has repaired the topic.
 pub(crate) fn rescued_late_records(
     facts: &MirrorFacts<'_>,
     unchecked: &mut Unchecked,

@@ -1,5 +1,6 @@
-//! The finding about groups whose commits lie in front of a copy that began late, with
-//! `topics.start`. These groups would skip records at the destination.
+//! The readiness rule for topics that are mirrored from a later offset than the earliest, because
+//! of `topics.start`. A consumer group whose committed offset is before that start would skip
+//! records on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub(crate) fn late_start_finding(
         return None;
     }
 
-    // The destination has copies of the commits, so it serves if the source is silent.
+    // If the source is unreachable, use the offsets that were synced to the destination.
     let side = if facts.source.listing.is_known() {
         Side::Source
     } else {
@@ -82,11 +83,12 @@ pub(crate) fn late_start_finding(
     Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))
 }
 
-/// True if a group with this commit at this side may need records in front of the copy.
+/// True if a group that has committed this offset on `side` may need records before the start of
+/// the copy.
 fn can_skip_records(side: Side, committed: i64, copy_start: i64) -> bool {
     let is_in_front = match side {
         Side::Source => committed < copy_start,
-        // A commit in front of the start is copied as the start, so the two look the same here.
+        // An offset before the start is synced as the start offset, so the two look the same here.
         Side::Destination => committed <= copy_start,
     };
     copy_start > 0 && is_in_front
@@ -97,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_at_the_start_is_in_doubt_only_without_the_source() {
+    fn an_offset_equal_to_the_start_may_skip_records_only_on_the_destination() {
         let cases = [
             (Side::Source, 99, 100, true),
             (Side::Source, 100, 100, false),

@@ -1,5 +1,6 @@
-//! The findings about groups that still work on the source after a switch of their topics. Must not
-//! decide which offsets a switch carries: `domain::migration::late_offsets` does.
+//! The readiness rules for consumer groups that were left behind by a switch of their topics: they
+//! still have members on the old cluster, or newer offsets there. Running the switch again syncs
+//! (*carries*) those offsets, and `domain::migration::late_offsets` decides which.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::{Finding, Severity};
 
-/// The groups that get a line of their own.
+/// The maximum number of groups that are listed individually.
 const DETAILED_GROUPS: usize = 10;
 
 const LEFT_GROUPS: Check = Check {
@@ -32,7 +33,7 @@ const LEFT_GROUPS: Check = Check {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Left {
     Members,
-    /// The group also reads a staying topic, whose switch will carry these offsets.
+    /// The group also consumes a topic that has not moved, whose switch will sync these offsets.
     OffsetsOfStayingGroup,
     Offsets,
 }
@@ -143,7 +144,7 @@ fn find_left_groups(
     found
 }
 
-/// The offsets of a group that a switch would carry.
+/// The offsets of a group that another switch would sync.
 fn due_offsets(
     facts: &MirrorFacts<'_>,
     group: &Arc<str>,
@@ -170,7 +171,7 @@ fn due_offsets(
                 }),
             };
 
-            // A pair goes on copying, and its other mirror reports logs that differ.
+            // A pair keeps mirroring, and its opposite mirror reports logs that differ.
             let equal_end = match facts.pairing {
                 Some(_) => Some(i64::MAX),
                 None => facts

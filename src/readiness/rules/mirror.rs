@@ -1,4 +1,6 @@
-//! Applies all rules to one mirror, and puts its verdict together.
+//! Applies all readiness rules to one mirror, in order, and assembles its *verdict*: the findings,
+//! the state of both clusters and the potential data loss. `conclusion` then applies the rules that
+//! concern both mirrors of a pair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +52,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Severity::Wait;
 use crate::verdict::{ClusterState, Finding, Verdict};
 
-/// A verdict before the doubts that concern both mirrors of a pair.
+/// A verdict before the rules that concern both mirrors of a pair are applied.
 pub(crate) struct Inspection {
     pub(crate) verdict: Verdict,
     /// `None` unless the depth asks for it.
@@ -62,14 +64,14 @@ pub(crate) fn has_findings(facts: &MirrorFacts<'_>) -> bool {
     facts.situation.depth >= Depth::Findings && !facts.finished().is_whole_mirror
 }
 
-/// Why the topics cannot be judged at all.
+/// Why the topics cannot be evaluated at all.
 pub(crate) fn why_unjudged(facts: &MirrorFacts<'_>) -> Option<Unknown> {
     if changed_prefix(facts).is_some() {
         Some(Unknown::OtherPrefix)
     } else if other_source(facts).is_some() {
         Some(Unknown::OtherSource)
     } else {
-        // The records of a silent destination would be old.
+        // The state topic of an unreachable destination would be stale.
         facts
             .destination
             .listing
@@ -249,7 +251,7 @@ fn add_topic_findings(
 }
 
 /// The `moving` topics without a finding that blocks their switch. Such a finding, like a pause or
-/// a first copy, explains all differences of its topics.
+/// an initial sync, explains all differences of its topics.
 fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTreeSet<Arc<str>> {
     let mut topics = moving.clone();
     let blocking = findings.iter().filter(|finding| finding.blocks_switch());
@@ -259,7 +261,7 @@ fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTre
     topics
 }
 
-/// Without a process no wait ends, so these findings get the remedy that starts one.
+/// Waiting is pointless if no process is running, so these findings get the remedy of starting one.
 fn replace_futile_waits(findings: &mut [Finding]) {
     let Some(no_process) = findings.iter().find(|finding| finding.is(Code::NoProcess)) else {
         return;

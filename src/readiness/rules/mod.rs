@@ -1,4 +1,6 @@
-//! The rules: pure functions from facts to findings. They cannot send a request or read a clock.
+//! The rules that decide whether a mirror is ready for a switch or failover. Each is a pure
+//! function from facts about the clusters to findings, and can neither send a request nor read a
+//! clock.
 //!
 //! A rule that needs a fact calls `require`, and passes a failed read on to `unchecked`, which
 //! reports it as `not-checked`. `wanted` says what must be read, and `mirror` applies the rules in

@@ -1,5 +1,6 @@
-//! The finding about a write fence whose record was lost with its cluster. Such an ACL outlives its
-//! topic, and denies writes to the next topic of that name.
+//! The readiness rule for an orphaned write fence: an ACL that denies Write to all users, and that
+//! truemirror no longer tracks because its state was lost with a cluster. Such an ACL outlives its
+//! topic, and blocks producers of the next topic with that name.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -22,8 +23,8 @@ const OLD_FENCES: Check = Check {
     subject: "an ACL that denies Write to all users",
 };
 
-/// The ACLs of a cluster that deny Write only until a stop. `own_states` is the state topic of that
-/// cluster, and `other_states` that of the other one.
+/// The Deny ACLs on a cluster that truemirror tracks, and will remove on a switch or failover.
+/// `own_states` is that cluster's state topic, and `other_states` the other cluster's.
 pub(crate) fn recorded_fences(
     own_states: Option<&ReadModel>,
     other_states: Option<&ReadModel>,
@@ -39,7 +40,7 @@ pub(crate) fn recorded_fences(
     rules
 }
 
-/// Those of the `moving` topics of a pair that have such an ACL on the source.
+/// For a pair: the `moving` topics that have an untracked write fence on the source.
 pub(crate) fn unrecorded_fences(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Arc<str>> {
     let acls = facts
         .source
@@ -59,7 +60,7 @@ pub(crate) fn unrecorded_fences(facts: &MirrorFacts<'_>, moving: &TopicNames) ->
         .collect()
 }
 
-/// A topic with records can be closed on purpose.
+/// Reports only empty topics, because a topic with records may have been made read-only on purpose.
 pub(crate) fn old_fence_finding(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,

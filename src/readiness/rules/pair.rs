@@ -1,4 +1,6 @@
-//! The findings about a pair whose two sites do not work together, or both have active topics.
+//! The readiness rules for a pair (two mirrors in opposite directions) as a whole: its two sites do
+//! not cooperate, both clusters have active topics, or the policy would not repair a cluster after
+//! a failover.
 
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
@@ -18,7 +20,7 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
 
     let link = pairing.link;
-    // The verdict on the pair says that no process runs there, with the same remedy.
+    // The opposite mirror's report already says that no process runs there, with the same remedy.
     let is_not_started =
         link == Link::NeverRan && facts.source.members.value().is_none_or(Vec::is_empty);
     if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {

@@ -1,5 +1,6 @@
-//! Counts the partitions of a mirror by their recorded states. Both sites of a pair read these
-//! records, so the active site knows them without a process of the standby.
+//! Counts a mirror's partitions by state (MIRRORING, FAILED and so on) for the readiness report.
+//! The states come from the state topic, which both sites of a pair read, so the active site needs
+//! no process at the standby to know them.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +31,8 @@ pub(crate) fn count_partitions(
         .chain(survey.without_original())
         .collect::<BTreeSet<_>>()
     {
-        // The source can have partitions without a copy. If it is silent or has lost the topic, the
-        // copies must do.
+        // The source may have partitions that are not mirrored yet. If it is unreachable or has
+        // lost the topic, fall back to the destination's partitions.
         let listed = facts
             .source
             .listed_topic(name)

@@ -1,5 +1,6 @@
-//! The findings about groups that have not got their offsets back after a repair. They need only
-//! the state topic, so a failover from an unreachable cluster warns about them too.
+//! The readiness rule for consumer groups whose offsets on the destination have not been restored
+//! yet after a diverged topic was repaired. It needs only the state topic, so it also warns during
+//! a failover from an unreachable cluster.
 
 use std::sync::Arc;
 

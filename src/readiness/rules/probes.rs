@@ -1,5 +1,6 @@
-//! Chooses the names whose rights show whether truemirror sees all topics that a mirror selects.
-//! Must not send a request: the source judges these names.
+//! Brokers silently omit the topics that truemirror may not describe. To find out whether a
+//! mirror's patterns match such hidden topics, the source is asked about a few representative names
+//! (*probes*). This file chooses the names, and `hidden_topics` evaluates the responses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,9 +13,10 @@ use truemirror_domain::topics::desired::may_be_mirrored;
 #[derive(Debug)]
 pub(crate) struct PatternProbes<'f> {
     pub(crate) pattern: &'f str,
-    /// Have the prefix of the mirror.
+    /// These include the mirror's topic prefix.
     pub(crate) names: BTreeSet<Arc<str>>,
-    /// The pattern has endless matches, so `names` stands for them only if the ACLs are known.
+    /// The pattern matches infinitely many names, so `names` represents them only if the ACLs are
+    /// known.
     pub(crate) is_open: bool,
 }
 
@@ -75,7 +77,7 @@ fn scope_of_acl(filter: &TopicFilter, rule: &AclRule) -> Option<Scope> {
     })
 }
 
-/// The name that stands for `scope`; `None` if the mirror surely selects no topic of it.
+/// The name that represents `scope`; `None` if the mirror certainly selects no topic in it.
 fn probe(filter: &TopicFilter, scope: &Scope) -> Option<Arc<str>> {
     let original = scope.example();
     let copy = filter.prefix.copy(&original);
@@ -89,7 +91,7 @@ fn probe(filter: &TopicFilter, scope: &Scope) -> Option<Arc<str>> {
     (may_be_selected && is_possible).then_some(copy)
 }
 
-/// True if `exclude` surely matches every name that begins with `start`. That it matches an example
+/// True if `exclude` certainly matches every name that begins with `start`. Matching one example
 /// says nothing about the other names.
 fn excludes_all_from(filter: &TopicFilter, start: &str) -> bool {
     let patterns = filter.exclude.texts();
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn named_topics_are_spelled_out_and_selected() {
+    fn named_topics_are_the_literal_includes_that_the_mirror_selects() {
         let include = ["a.b", "c|d-.*", "old", "e[12]", "__consumer_offsets"];
         assert_eq!(joined(&named_topics(&filter(&include, ""))), "a.b c");
         assert_eq!(
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exclude_that_matches_only_the_example_leaves_the_probe() {
+    fn an_exclude_that_matches_only_the_example_name_keeps_the_probe() {
         for (exclude, is_probed) in [(r".*\..*", true), (".*mirror.*", true), (".*", false)] {
             let mut filter = filter(&[".*"], "");
             filter.exclude.push(exclude).unwrap();

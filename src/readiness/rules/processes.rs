@@ -1,4 +1,6 @@
-//! The findings about the processes of a mirror: none runs, or a path is broken.
+//! The readiness rules for the truemirror processes of a mirror: none is running, or one cannot
+//! reach a broker or another process (a *broken path*). The facts come from the processes' consumer
+//! group, in which each member publishes an *offer* with its mirrors and broken paths.
 
 use std::sync::Arc;
 
@@ -32,7 +34,7 @@ fn process_in_words(members: &[Identity], id: &str) -> String {
     }
 }
 
-/// Why a stop of the mirror could not end now.
+/// Why a switch or failover of the mirror could not complete now.
 pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Option<String> {
     let (from, to) = blocked_listeners(offers, mirror).next()?;
     Some(format!(
@@ -69,7 +71,7 @@ pub fn stopped_process(verdict: &Verdict) -> Finding {
     Finding::new(Obstacle, Code::NoProcess, text, remedy)
 }
 
-/// The processes that have the mirror; `None` if they are unknown.
+/// The processes that are configured with the mirror; `None` if they are unknown.
 pub(crate) fn processes(facts: &MirrorFacts<'_>) -> Option<Vec<Process>> {
     let duty = Duty::Mirror(Arc::clone(facts.mirror));
     let has_mirror = |offer: &Offer| {
@@ -194,7 +196,7 @@ fn path_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
 struct MirrorNetwork<'n> {
     mirror: &'n Arc<str>,
     cluster_names: BySide<&'n str>,
-    /// True if the source has answered this inspection.
+    /// True if the source has responded during this inspection.
     source_answers: bool,
 }
 
@@ -223,8 +225,8 @@ impl MirrorNetwork<'_> {
         findings
     }
 
-    /// `None` unless the target is a cluster or a broker of this mirror. A source that is silent
-    /// for the inspection too has a finding of its own.
+    /// `None` unless the target is a cluster or a broker of this mirror. A source that this
+    /// inspection cannot reach either has its own finding.
     fn broker_in_words(&self, target: &Target) -> Option<String> {
         let BySide {
             source,
@@ -277,12 +279,12 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_path_holds_up_a_switch_only_if_the_mirror_needs_it() {
+    fn a_broken_connection_blocks_a_switch_only_if_the_mirror_needs_it() {
         let source = |mirror: &str| Target::Source(mirror.into());
         let source_broker = |mirror: &str| Target::SourceBroker(mirror.into(), BrokerId(1));
         let destination_broker = || Target::DestinationBroker(BrokerId(1));
 
-        // The second column tells whether the source answers the inspection.
+        // The second column says whether the source responds to the inspection.
         let cases = [
             (group(&["m"], listener("b")), true, Some(Obstacle)),
             (group(&["other"], listener("b")), true, Some(Task)),
@@ -311,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_blocked_by_a_path_between_two_processes_of_its_mirror() {
+    fn a_stop_is_blocked_if_two_processes_of_its_mirror_cannot_connect() {
         let cases = [
             (group(&["m"], listener("b")), true),
             (group(&["other"], listener("b")), false),
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_blocked_if_its_process_reaches_no_process_with_the_mirror() {
+    fn a_command_is_blocked_if_it_cannot_be_forwarded_to_the_mirrors_process() {
         let cases = [
             (group(&["other"], listener("b")), true),
             (group(&["m"], listener("b")), false),

@@ -1,5 +1,7 @@
-//! The findings about mirrored topics that consumers can read on the standby, although they share
-//! an address. Such consumers stay there after a switch.
+//! The readiness rule for the *read fence*. When clients use one address for both clusters
+//! (`shared_address`), truemirror denies Read on the standby so that consumers reconnect to the
+//! active cluster. This reports the topics without that fence, whose consumers would stay behind
+//! after a switch.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! The findings about topics that the active cluster has deleted and created again. The new topic
-//! has no standby until the old copy is replaced.
+//! The readiness rule for topics that were deleted and recreated on the active cluster. The new
+//! topic has no standby until the old copy is replaced, which happens automatically or needs the
+//! operator's approval.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{Obstacle, Wait};
 
-/// The most topics whose reasons a finding names.
+/// The maximum number of topics whose reasons a finding lists.
 const EXPLAINED_TOPICS: usize = 10;
 
 pub(crate) fn recreated_findings(facts: &MirrorFacts<'_>, topics: &TopicNames) -> Vec<Finding> {

@@ -1,4 +1,7 @@
-//! The tasks for rescue topics whose records nobody has replayed. Must not send these records.
+//! The readiness rule for rescue topics that have not been replayed. A rescue topic holds the
+//! records that a repair removed from a diverged standby. The finding tells the operator to send
+//! them to the active cluster with `truemirror replay`, or warns if that would probably create
+//! duplicates.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

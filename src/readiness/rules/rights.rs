@@ -1,5 +1,6 @@
-//! The findings about applications that could not work at the destination: their ACLs and SCRAM
-//! users. Must not compare ACLs: `domain::failover::rights` does.
+//! The readiness rules for applications that would lose access after a switch, because the
+//! destination is missing their ACLs or SCRAM credentials. `domain::failover::rights` compares the
+//! ACLs; this file prepares its input and turns the result into findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,10 +33,10 @@ const ON_PURPOSE: &str = "if this is intentional, or the application has another
                           add this one to mirror.acls.ignore_principals, or switch with \
                           --ignore-rights";
 
-/// Whether the ACLs that the sync has yet to copy count at the destination.
+/// Whether ACLs that have not been synced yet are treated as present on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AclSync {
-    /// They count, because a switch copies them first.
+    /// They are, because a switch syncs them first.
     Working,
     Failing,
 }
@@ -128,7 +129,7 @@ fn compare_rights(
     access: BySide<&Access>,
     sync: AclSync,
 ) -> Vec<Finding> {
-    // The fences of the mirrors say nothing about the rights of an application.
+    // truemirror's own write fences say nothing about an application's permissions.
     let fences = BySide {
         source: recorded_fences(facts.pair_states, Some(facts.states)),
         destination: recorded_fences(Some(facts.states), facts.pair_states),
@@ -214,7 +215,7 @@ fn compare_principals(
     })
 }
 
-/// `settings` lacks those of a cluster that has not shown its configs.
+/// `settings` is `None` for a cluster whose broker configs could not be read.
 fn doubt_finding(
     facts: &MirrorFacts<'_>,
     doubt: Doubt,
@@ -458,8 +459,8 @@ fn missing_logins(facts: &MirrorFacts<'_>, gap: &Gap) -> Finding {
     Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&gap.topics)
 }
 
-/// The authorizers that applications meet before and after a switch. Leaves out the `fences` of
-/// each cluster. `is_copied` selects the ACLs that the mirror copies.
+/// The authorizers that applications face before and after a switch, ignoring each cluster's
+/// `fences`. `is_copied` selects the ACLs that the mirror syncs.
 fn after_switch(
     source_acls: &BTreeSet<AclRule>,
     destination_acls: Option<&BTreeSet<AclRule>>,
@@ -540,7 +541,7 @@ fn side_with_hidden_users(access: BySide<&Access>) -> Option<Side> {
     }
 }
 
-/// True if the destination may refuse a client of a source that has no authorizer.
+/// True if the destination may reject a client of a source that has no authorizer.
 fn may_refuse_unknown_principals(access: BySide<&Access>) -> bool {
     let mut users = access.source.users.iter().flat_map(BTreeMap::keys);
     access.destination.acls.is_some() || users.any(|user| lacks_login(access, user))
@@ -588,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_needs_one_of_its_mechanisms_at_the_destination() {
+    fn a_scram_user_needs_one_of_its_mechanisms_on_the_destination() {
         let cases = [
             (with_user(&[SHA_256]), with_user(&[]), true),
             (with_user(&[SHA_256]), with_user(&[SHA_512]), true),
@@ -612,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn hidden_users_are_named_unless_the_source_has_none() {
+    fn unlistable_scram_users_are_reported_unless_the_source_has_none() {
         let cases = [
             (hiding_users(), with_user(&[]), Some(Side::Source)),
             (
@@ -633,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn a_destination_with_an_authorizer_may_refuse_the_clients_of_a_source_without_one() {
+    fn a_destination_with_an_authorizer_may_deny_clients_of_a_source_without_one() {
         let destination = &Access {
             acls: Some(BTreeSet::new()),
             users: None,

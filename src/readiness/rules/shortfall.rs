@@ -1,5 +1,6 @@
-//! The tasks for the records that a stop leaves at the source. Must not count them: the result of
-//! the stop has them.
+//! The readiness rules for records that were left on the source when mirroring was stopped,
+//! typically by a failover, and for a stop that is still in progress. The counts come from the
+//! result that the stop saved in the state topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub(crate) fn await_move(facts: &MirrorFacts<'_>) -> String {
     format!("wait for it to complete before you start clients on {destination}")
 }
 
-/// `covered` has the topics whose missing records another task names.
+/// `covered` holds the topics whose missing records another finding already reports.
 pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<Finding> {
     let mut results = unsettled_results(facts);
     for topic in covered {
@@ -49,7 +50,7 @@ pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<F
 
     let loss: Loss = results.values().map(StopResult::loss).sum();
     let counts = results.values().map(StopResult::open_transactions);
-    // The source was silent at the stop, but may answer by now.
+    // The source was unreachable during the stop, but may be back by now.
     let records = if loss.why_unknown() == Some(Unknown::SourceSilent) {
         loss.amount()
     } else {
@@ -76,7 +77,7 @@ pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<F
         kind_of_move(facts, topics.first()?).name()
     );
 
-    // The repair of a pair ends this task, unless records are known to be missing.
+    // In a pair, the repair clears this finding, unless records are known to be missing.
     let remedy = if topics.iter().all(|topic| facts.conflicts.contains(topic)) {
         "resolve the conflict first; do not choose a cluster based on this message".to_owned()
     } else if facts.pairing.is_some() && !is_certain {

@@ -1,5 +1,6 @@
-//! The notes about topics whose `retention.bytes` a switch or a failover has raised. Must not
-//! decide which limit a topic needs.
+//! The readiness rule for topics whose `retention.bytes` was raised by a switch or failover,
+//! because a mirrored log can be larger than its source. It tells the operator when the limit can
+//! be lowered again without losing records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ const RAISED_LIMITS: Check = Check {
 
 pub(crate) type RaisedLimits = BTreeMap<Arc<str>, RaisedLimit>;
 
-/// The other cluster of a pair copies a raised limit like any config. So the limit must go back
-/// on the cluster that is active now, whichever site has raised it.
+/// The other cluster of a pair syncs a raised limit like any other config. So the limit must be
+/// lowered on the cluster that is active now, whichever site raised it.
 pub(crate) fn raised_limits(facts: &MirrorFacts<'_>, side: Side) -> RaisedLimits {
     let mut limits =
         facts
@@ -120,8 +121,8 @@ fn free_finding(facts: &MirrorFacts<'_>, side: Side, limits: &RaisedLimits) -> O
     Some(Finding::new(Severity::Note, Code::RetentionRaised, text, remedy).about(topics))
 }
 
-/// The topic needs the raised limit until each oversized partition is known to have lost the
-/// records that it had at the stop.
+/// The raised limit is needed until retention has removed, from each oversized partition, the
+/// records that it had when mirroring stopped.
 fn can_go_back(facts: &MirrorFacts<'_>, side: Side, topic: &Arc<str>, limit: &RaisedLimit) -> bool {
     let are_fillers_gone = limit.log_ends.offsets.iter().all(|(index, end)| {
         let log = facts.log(side, &TopicPartition::of(topic, *index));

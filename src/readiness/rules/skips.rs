@@ -1,5 +1,6 @@
-//! The commands for a group that would skip records after a switch. Both make its offsets equal:
-//! one rewinds it on the destination, and the other advances it on the source.
+//! Builds the `kafka-consumer-groups.sh` commands for a group that would skip records after a
+//! switch. The operator can make its offsets equal in two ways: rewind the group on the
+//! destination, or accept the skip and advance it on the source.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,7 +12,7 @@ use truemirror_kafka::cluster::tools::quoted;
 
 use crate::facts::mirror::MirrorFacts;
 
-/// The most groups that get a command. The next verdict has the commands for further groups.
+/// The maximum number of groups that get a command. The next report has the commands for the rest.
 const GROUPS_WITH_COMMAND: usize = 10;
 
 /// A group with more partitions gets a single command that reads a list of offsets.

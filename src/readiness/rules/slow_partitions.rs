@@ -1,5 +1,6 @@
-//! The finding about partitions whose lag grows. Only their owners measure that, so it needs the
-//! descriptions of all processes.
+//! The readiness rule for partitions whose lag is growing because transactions arrive faster than
+//! they can be mirrored. Only the process that mirrors a partition measures this, so the input is
+//! the mirror's description from all processes.
 
 use truemirror_domain::reasons::Code;
 use truemirror_wire::mirror_rpc::DescribedMirror;
@@ -7,7 +8,7 @@ use truemirror_wire::reason_text;
 
 use crate::verdict::{Finding, Severity};
 
-/// The task for partitions whose lag grows, with the first one as an example.
+/// The finding for partitions whose lag is growing, with the first one as an example.
 pub fn growing_lag(mirror: &DescribedMirror) -> Option<Finding> {
     let mut slow = Vec::new();
     for topic in &mirror.topics {

@@ -1,6 +1,6 @@
-//! The finding about a standby whose log starts above that of the active cluster. A former active
-//! cluster applies its own retention until its copy begins, so it can lose records that are still
-//! needed.
+//! The readiness rule for a standby whose log start offset is higher than the active cluster's. A
+//! formerly active cluster applies its own retention until mirroring to it begins, so it can delete
+//! records that consumers still need.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -138,7 +138,7 @@ fn start_finding(
     let finding =
         |remedy| Finding::new(severity, Code::StandbyStartsLate, text, remedy).about(&topics);
 
-    // Until a copy runs, a repair may still replace the topic.
+    // Until the partitions are mirroring, a repair may still replace the topic.
     if !missing
         .keys()
         .all(|name| facts.state_of(name) == PartitionState::Mirroring)

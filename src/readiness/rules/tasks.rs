@@ -1,5 +1,6 @@
-//! The findings that last until an operator has dealt with them: lost and late records, and fences
-//! that are gone.
+//! Collects the readiness findings that persist until an operator acts on them or dismisses them
+//! with `truemirror recover`: lost records, late writes, rescue topics that await a replay, and
+//! removed write fences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 use crate::verdict::Severity::Task;
 
-/// The most ranges of offsets that a sentence names.
+/// The maximum number of offset ranges named in one message.
 const RANGES_IN_SENTENCE: usize = 10;
 
 type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
@@ -57,7 +58,7 @@ pub(crate) fn task_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked) 
     findings
 }
 
-/// One task for all these topics, with the text of the first. `recover` acknowledges it.
+/// One finding for all these topics, with the text of the first. `recover` dismisses it.
 fn task(
     facts: &MirrorFacts<'_>,
     code: Code,
@@ -150,8 +151,8 @@ fn removed_fences(facts: &MirrorFacts<'_>) -> Option<Finding> {
     task(facts, Code::FenceRemoved, texts.collect(), KEEP_FENCE)
 }
 
-/// The task for a stopped topic whose first copy lacks `missing` offsets. There is none once the
-/// pair copies the topic back over its original.
+/// The message for a topic that was stopped with `missing` offsets of its initial sync left. `None`
+/// once the opposite mirror replicates the topic back over its original.
 fn incomplete_copy_text(
     topic: &str,
     missing: i64,
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_incomplete_copy_is_a_task_until_the_pair_holds_the_original() {
+    fn an_incomplete_initial_sync_needs_action_until_the_topic_is_mirrored_back() {
         let not_held = TopicValue::default();
         let held = TopicValue {
             restored_configs: vec![("retention.bytes".into(), None)],

@@ -1,4 +1,6 @@
-//! The findings about topics that are not ready. Topics with the same cause share a finding.
+//! Writes the message and the remedy for topics that are not ready for a switch, for example
+//! because they have failed, are paused or were deleted on one cluster. `topics` has grouped them
+//! by cause, and each cause becomes one finding.
 
 use std::sync::Arc;
 
@@ -55,8 +57,8 @@ fn excluded_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Find
     Some(Finding::new(Note, Code::NotMirrored, text, remedy).about(topics))
 }
 
-/// The note about the topics of the other site's mirror that this site does not select, and
-/// whose direction no record names. Only that site knows if they would move.
+/// The note about topics that only the other site's mirror selects, and whose direction is in
+/// neither state topic. Only that site knows whether they would move.
 pub(crate) fn selected_only_there(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
     if facts.is_local {
         return None;
@@ -126,7 +128,8 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
         UnreadyCause::Refused(obstacle) => {
             let severity = match obstacle {
                 TopicObstacle::Loop(_) => Obstacle,
-                // The plan of a pair says that the applications use these topics on the source.
+                // In a pair, these topics are active on the source, so a switch would have to move
+                // them.
                 TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_)
                     if facts.pairing.is_some() =>
                 {
@@ -222,7 +225,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
     }
 }
 
-/// The finding for topics that only the source has, and that the pair does not copy.
+/// The finding for topics that exist only on the source, and that the pair does not mirror.
 fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -> Finding {
     let start = match facts.pairing {
         Some(pairing) => pairing.start_step(facts.mirror, for_command(topics)),
@@ -245,7 +248,7 @@ fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -
             topic_command(facts, "switch", topics)
         ),
     };
-    // A switch refuses to leave a topic behind that a command has made active on the source.
+    // A switch must not leave behind a topic that a command has made active on the source.
     let is_active = topics
         .iter()
         .any(|name| facts.active_at_source.contains(name));
@@ -268,7 +271,7 @@ fn commands_that_add_partitions(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) ->
     commands.collect()
 }
 
-/// The topics on one cluster that a remedy may advise to delete.
+/// The topics on one cluster that a remedy may suggest deleting.
 pub(crate) fn deletion_candidates(survey: &TopicSurvey, side: Side) -> Vec<Arc<str>> {
     let causes: &[UnreadyCause] = match side {
         Side::Source => &[UnreadyCause::OnlyCopy, UnreadyCause::OnlyAtStandby],

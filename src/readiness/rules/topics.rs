@@ -1,5 +1,9 @@
-//! Accounts for each topic of the source that the mirror selects or has: it would move with a
-//! switch, or it has a problem, or both.
+//! The first step of the readiness rules. For each source topic that the mirror selects or already
+//! replicates, it determines whether a switch would move it, and whether it has a problem. The
+//! other rules work from the resulting `TopicSurvey`.
+//!
+//! A topic's *record* is its entry in the state topic. For a pair, the *plan* says which of the two
+//! mirrors replicates each topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +36,7 @@ pub(crate) struct TopicSurvey {
     pub(crate) hidden: HiddenTopics,
     /// The active topics of the source that this mirror of a pair does not select.
     pub(crate) excluded: Vec<Arc<str>>,
-    /// The topics that would move once their old copies are replaced. No rule compares those.
+    /// The topics that would move once their old copies are replaced. No rule compares their logs.
     pub(crate) recreated: TopicNames,
 }
 
@@ -49,8 +53,8 @@ impl TopicSurvey {
         &BTreeSet::from_iter(&self.moving) - &self.topics_with(|_| true)
     }
 
-    /// The site of these copies may have failed over since the snapshot, and a repair may be
-    /// recreating their originals. So their state must be read again.
+    /// The topics whose original seems to be gone. The destination may have become active since the
+    /// snapshot, and a repair may be recreating the originals, so their state must be read again.
     pub(crate) fn without_original(&self) -> BTreeSet<&Arc<str>> {
         self.topics_with(|cause| {
             matches!(
@@ -138,7 +142,7 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
     }
 }
 
-/// The sorted active topics of the source that this mirror of a pair will never begin with.
+/// The source's active topics that this mirror of a pair does not select, in sorted order.
 fn excluded_topics(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
     let filter = match facts.pairing {
         Some(_) if facts.is_local => Some(facts.situation.selector.filter().clone()),
@@ -156,8 +160,8 @@ fn excluded_topics(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// The selected topics of a pair that neither mirror copies, as after the loss of a state topic.
-/// An unreachable source may have records of any age in them, so they count for the loss.
+/// The selected topics of a pair that neither mirror replicates, as after the loss of a state
+/// topic. An unreachable source may have records of any age in them, so they count toward the loss.
 fn topics_without_direction(facts: &MirrorFacts<'_>) -> impl Iterator<Item = Arc<str>> {
     let planned = facts.plan.into_iter().flat_map(|plan| &plan.topics);
     planned
@@ -201,7 +205,7 @@ fn new_topics(facts: &MirrorFacts<'_>, source: &Metadata) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// Takes the new topics that the mirror may not begin with out of `moving`.
+/// Removes from `moving` the new topics that the mirror may not start mirroring.
 fn leave_out_refused(facts: &MirrorFacts<'_>, moving: &mut TopicNames, problems: &mut Problems) {
     let recorded = facts.states.pick_topics(facts.mirror, |_| Some(()));
     moving.retain(|name| {
@@ -296,7 +300,8 @@ fn check_copies(
     }
 }
 
-/// By topic. The mirror's coordinator has these errors first-hand, and notes them for all others.
+/// By topic. The mirror's coordinator sees these errors directly, and saves them in the state topic
+/// for the other processes.
 fn preparation_errors(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, Reason> {
     let error_of = |subject: &Subject, detail: &str| {
         let topic = subject
@@ -320,7 +325,7 @@ fn preparation_errors(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, Reason> {
         .collect()
 }
 
-/// A further line for a topic that the mirror may never copy, because it can be a copy itself.
+/// An extra line for a topic that may never be mirrored, because it might itself be a copy.
 fn unknown_origin(facts: &MirrorFacts<'_>, name: &str) -> Option<String> {
     let selection = facts
         .situation
@@ -336,7 +341,7 @@ fn unknown_origin(facts: &MirrorFacts<'_>, name: &str) -> Option<String> {
     })
 }
 
-/// The topics that both clusters have lost or replaced, and whose old records are in the way.
+/// The topics that both clusters have lost or replaced, and whose stale state records remain.
 fn ended_topics(facts: &MirrorFacts<'_>) -> TopicNames {
     let noted = facts.states.noted_topics(NoteKind::Ended, facts.mirror);
     let mut records = facts.states.topics(facts.mirror);

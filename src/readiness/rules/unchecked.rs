@@ -1,5 +1,6 @@
-//! Turns the failed reads that rules have needed into `not-checked` findings. A rule only passes
-//! the error on with `?`.
+//! A readiness rule must never pass just because a fact could not be read. Rules return such a
+//! failure with `?`, and `Unchecked` collects the failures and turns them into `not-checked`
+//! findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) struct Unchecked {
 }
 
 impl Unchecked {
-    /// The result of a rule, unless it has needed an unknown fact.
+    /// The result of a rule; `None`, with the failure recorded, if it needed an unknown fact.
     pub(crate) fn known<T>(&mut self, check: Check, result: Result<T, Unread>) -> Option<T> {
         result.map_err(|cause| self.add(check, None, cause)).ok()
     }
@@ -59,9 +60,10 @@ impl Unchecked {
 
     pub(crate) fn add(&mut self, mut check: Check, topic: Option<&Arc<str>>, cause: Unread) {
         match cause {
-            // The depth leaves the fact out, or a finding says that its cluster is unreachable.
+            // The fact is not read at this depth, or another finding says that its cluster is
+            // unreachable.
             Unread::NotAsked => return,
-            // Waiting does not end a denial.
+            // A denied request will not resolve itself by waiting.
             Unread::Blocked(_) if check.severity == Severity::Wait => {
                 check.severity = Severity::Obstacle
             }

@@ -1,5 +1,6 @@
-//! The task about offsets of copies that could not be compared with the source. Must not find them:
-//! their owners do.
+//! The readiness rule for *unconfirmed* offsets: records that were appended to the destination
+//! during leader elections, may be missing or shifted, and could not be compared with the source
+//! afterward. The process that mirrors a partition reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ const SHOWN_PARTITIONS: usize = 10;
 pub(crate) fn unconfirmed_offsets(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let mut unconfirmed = BTreeMap::new();
 
-    // With a reachable source, the owner compares the offsets within seconds.
+    // If the source is reachable, the mirroring process compares the offsets within seconds.
     if facts.source.listing.is_unknown() {
         for (name, seen) in &facts.measured.observations {
             let offsets = seen.unconfirmed.filter(|_| seen.stop.is_none());

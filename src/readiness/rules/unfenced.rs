@@ -1,4 +1,5 @@
-//! The note about mirrored topics on which applications can write, although `fence_standby` is set.
+//! The readiness rule for mirrored topics that applications can still write to on the standby,
+//! although `fence_standby` is set. It explains why the write fence (the Deny ACLs) is missing.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::verdict::{Finding, Severity};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Gap {
-    /// An ACL allows all users to write, or truemirror cannot tell itself from the producers.
+    /// An ACL allows all users to write, or the ACLs do not distinguish truemirror from the
+    /// producers.
     UnnamedWriters,
     /// The topic has no ACL, on a cluster that may then allow everybody to write.
     NoAcl,

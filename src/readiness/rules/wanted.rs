@@ -1,5 +1,5 @@
-//! Names the groups, logs, configs and rescue topics that the rules need, so that each is read
-//! once, and a quiet mirror costs few requests.
+//! Works out which consumer groups, logs, configs and rescue topics the readiness rules need, so
+//! that each is read only once and checking a healthy mirror costs few requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ pub(crate) enum WantedGroups {
     Named(BTreeSet<Arc<str>>),
 }
 
-/// Usually only the groups that the note names. A regular look adds those that the offset sync
-/// has not found equal.
+/// Usually only the groups for which the state topic records a difference. The periodic check adds
+/// those that the offset sync has not found to be in sync.
 pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> WantedGroups {
     if !late_starts(facts, &survey.moving).is_empty() || !switched_topics(facts).is_empty() {
         return WantedGroups::All;
@@ -87,7 +87,7 @@ pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: S
     topics
 }
 
-/// Without the loss, only the topics that may differ need their logs.
+/// If the potential loss is not requested, only the logs of topics that may differ are needed.
 fn compared_logs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> TopicNames {
     if facts.situation.depth >= Depth::Lag {
         return moving.clone();
@@ -124,7 +124,8 @@ pub(crate) fn wanted_configs(
     configs
 }
 
-/// The topics that a remedy would advise to delete, if they had no records of their own.
+/// The topics that a remedy would suggest deleting, provided that the other cluster has all their
+/// records.
 pub(crate) fn wanted_deletions(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,

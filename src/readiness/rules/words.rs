@@ -1,4 +1,5 @@
-//! Names topics and groups in the sentences and commands of findings.
+//! Formatting helpers for readiness findings: abridged lists of topics and groups for messages, and
+//! the `truemirror` command lines that remedies suggest.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,10 +10,10 @@ use truemirror_kafka::cluster::tools::in_prose;
 
 use crate::facts::mirror::MirrorFacts;
 
-/// The most topics that a sentence names.
+/// The maximum number of topics named in one message.
 const TOPICS_IN_SENTENCE: usize = 5;
 
-/// The most topics that a command has. The next verdict has the command for further topics.
+/// The maximum number of topics in one command. The next report has the command for the rest.
 pub(crate) const TOPICS_IN_COMMAND: usize = 20;
 
 pub(crate) fn in_words(topics: &[Arc<str>]) -> String {
@@ -30,7 +31,7 @@ pub(crate) fn in_command(topics: &[Arc<str>]) -> String {
     for_command(topics).join(",")
 }
 
-/// The most groups that a sentence names.
+/// The maximum number of groups named in one message.
 const GROUPS_IN_SENTENCE: usize = 20;
 
 pub(crate) fn group_list<'g>(groups: impl IntoIterator<Item = &'g Arc<str>>) -> String {
@@ -51,7 +52,7 @@ pub(crate) fn topics_of<'p>(
 }
 
 /// The command line that shows the partitions of the mirror. For a pair, `describe` finds the
-/// direction that copies.
+/// active direction automatically.
 pub(crate) fn describe_command(facts: &MirrorFacts<'_>) -> String {
     match facts.pairing {
         Some(_) => "truemirror describe".to_owned(),
@@ -59,7 +60,7 @@ pub(crate) fn describe_command(facts: &MirrorFacts<'_>) -> String {
     }
 }
 
-/// The last line of the remedy for a task that only an operator ends.
+/// The last line of the remedy for a finding that only an operator can dismiss.
 pub(crate) fn dismissal(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
     format!(
         "then dismiss this message: {}",

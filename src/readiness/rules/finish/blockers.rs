@@ -1,4 +1,6 @@
-//! The findings that only `finish` has. Must not record anything.
+//! The checks that apply only to `truemirror finish`, which permanently ends mirroring after a
+//! migration. It is blocked, for example, while an older truemirror version is running, a topic is
+//! not writable on its active cluster, or rescued records still await a replay.
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use crate::finish::FinishScope;
 use crate::rules::words::{for_command, in_words};
 use crate::verdict::{Finding, Severity};
 
-/// The released versions that do not know a finish, and would take its stop for a failover.
+/// The released versions that do not support `finish`, and would mistake it for a failover.
 const OLDER_VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 const REPEAT: &str =
@@ -97,7 +99,8 @@ fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     ))
 }
 
-/// A principal that may not read ACLs has set no write fence either.
+/// Blocks only if the cluster is unreachable: a principal that may not read ACLs cannot have set a
+/// write fence either.
 fn unread_acls(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Option<Finding> {
     let active = facts.cluster(side);
     let Seen::Unknown(cause @ Unread::Unreachable(_)) = &active.access else {

@@ -1,5 +1,5 @@
-//! The warnings about topics that applications would lose if the old cluster were shut down after
-//! `finish`.
+//! The warnings of `truemirror finish` about topics that have not moved or were never mirrored.
+//! Applications would lose them if the old cluster were shut down after the migration.
 
 use std::sync::Arc;
 

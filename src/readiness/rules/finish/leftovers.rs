@@ -1,8 +1,9 @@
-//! Lists what truemirror has left on both clusters after a finish, as a shell script that removes
-//! it. Must not remove anything.
+//! Generates the cleanup script that `truemirror finish` prints after a migration. The script
+//! removes the topics, groups and ACLs that truemirror has left on both clusters. Nothing is
+//! removed here.
 //!
-//! The order is safe: a process without its state topic would begin to mirror again, so the
-//! processes go first, and the ACLs that they need go last.
+//! The order matters. A process without its state topic would start mirroring again, so the
+//! processes are stopped first, and the ACLs that they need are removed last.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ impl Script {
         self.paragraphs.push(commented(text));
     }
 
-    /// Adds nothing without a command.
+    /// Adds nothing if there are no commands.
     fn step(&mut self, text: &str, commands: Vec<String>) {
         if !commands.is_empty() {
             self.paragraphs
@@ -51,8 +52,8 @@ fn commented(text: &str) -> String {
     text.lines().flat_map(|line| ["# ", line, "\n"]).collect()
 }
 
-/// The command that deletes those topics that the gate clears. Each comes with the number of its
-/// records that applications may still need.
+/// The command that deletes those topics that `domain::gate` considers safe to delete. Each topic
+/// comes with the number of its records that applications may still need.
 fn delete_topics(
     cluster: &ClusterFacts,
     topics: impl IntoIterator<Item = (Arc<str>, Option<u64>)>,
@@ -67,8 +68,7 @@ fn delete_topics(
     Some(cluster.tools.delete_topics(&names, *clearances.first()?))
 }
 
-/// The command that deletes the listed topics of truemirror itself, which have no record of an
-/// application.
+/// The command that deletes truemirror's own topics, which hold no application records.
 fn delete_own_topics(cluster: &ClusterFacts, is_own: impl Fn(&str) -> bool) -> Option<String> {
     let tools = &cluster.tools;
     let names = cluster
@@ -181,7 +181,8 @@ fn add_rescue_topics(
     }
 }
 
-/// The limits that either site has raised for the topics that stay on this cluster.
+/// The `retention.bytes` limits that either site has raised for the topics that stay on this
+/// cluster.
 pub(crate) fn finished_limits(
     facts: &MirrorFacts<'_>,
     finished: &Finished,
@@ -202,8 +203,8 @@ pub(crate) fn finished_limits(
     limits
 }
 
-/// Only the owner of the topic can tell when the limit may go back, because no process watches
-/// it any more. A limit that could not be read may still be raised.
+/// Only the topic's owner can tell when the limit may be lowered again, because truemirror no
+/// longer monitors it. A limit that could not be read may still be raised.
 fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Finished) {
     for side in Side::BOTH {
         let active = facts.cluster(side);

@@ -1,5 +1,6 @@
-//! The verdict on `truemirror finish`: which cluster keeps each topic, what blocks the command, and
-//! what remains afterwards. Must not record anything.
+//! Builds the report for `truemirror finish`, which permanently ends mirroring after a migration:
+//! which cluster keeps each topic, what blocks the command, and what is left to clean up. The
+//! server records the finish; these rules only evaluate it.
 
 mod blockers;
 mod left_topics;
@@ -72,7 +73,8 @@ fn sort_findings(
     scope: &FinishScope,
     report: &mut FinishReport,
 ) {
-    // A mirror that does not name this one as its pair goes on, so its findings do not count.
+    // The opposite mirror keeps running if it does not name this one as its pair, so ignore its
+    // findings.
     verdicts.retain(|verdict| verdict.is_local || facts.link() != Some(Link::OneSided));
     let mut findings: Vec<_> = verdicts
         .into_iter()
@@ -95,7 +97,8 @@ fn sort_findings(
     }
 }
 
-/// A log that could not be checked may have the records of a forgotten producer.
+/// A log that could not be checked blocks a pair, because a forgotten producer may have written to
+/// it.
 fn effect_on_finish(facts: &MirrorFacts<'_>, finding: &Finding) -> InFinish {
     let is_accepted = |topic: &String| {
         facts
@@ -152,7 +155,8 @@ pub(crate) fn topics_to_finish(
     }
 }
 
-/// A reverse mirror may have moved a stopped topic of a mirror without a pair back.
+/// The active side of a stopped topic. Without a pair, a separate reverse mirror may have moved it
+/// back.
 fn side_of_stopped(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Side {
     let cluster_id = facts.destination.cluster_id.clone();
     let upstream = &facts.situation.upstream;

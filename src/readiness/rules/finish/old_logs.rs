@@ -1,5 +1,6 @@
-//! Looks for late writes once more before `finish` ends the watch for them. The watch reads the old
-//! cluster only once in each refresh interval.
+//! Checks one last time for *late writes*, records that a forgotten producer wrote to the old
+//! cluster after a switch or failover. truemirror monitors the old cluster for them (the *watch*),
+//! but only once per refresh interval, and `truemirror finish` ends that monitoring.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,8 +127,8 @@ fn has_late_writes(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
     })
 }
 
-/// The offset below which the old cluster has no unreported record. `None` for a topic that no
-/// command has moved: it was only deselected.
+/// The offset below which the old cluster has no unreported record. `None` for a topic that was
+/// only deselected, and never switched or failed over.
 fn checked_end(
     facts: &MirrorFacts<'_>,
     name: &TopicPartition,

@@ -1,4 +1,7 @@
-//! Counts the rescued records that applications may still need, whichever mirror has saved them.
+//! Counts the records in rescue topics that applications may still need, so that
+//! `truemirror finish` neither completes nor suggests deleting them too early. A rescue topic holds
+//! the records that a repair removed from a diverged standby. It does not matter which mirror saved
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

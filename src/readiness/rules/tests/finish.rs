@@ -1,4 +1,6 @@
-//! The rules of `finish`.
+//! Tests for the blockers and warnings of `truemirror finish`, which ends mirroring after a
+//! migration. Each case changes the facts (the `Scene`) of a switched topic, and lists the expected
+//! findings as "severity code".
 #![cfg(test)]
 
 use std::collections::BTreeSet;
@@ -31,7 +33,7 @@ fn finish(facts: &MirrorFacts<'_>, _: &TopicSurvey) -> Vec<Finding> {
 }
 
 #[test]
-fn finish_needs_the_end_offsets_of_the_old_cluster_or_an_operator() {
+fn finish_reports_late_writes_unreadable_logs_and_topics_left_behind() {
     let cases: &[Case] = &[
         ("no late writes", |_| {}, &[]),
         (

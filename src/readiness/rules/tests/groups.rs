@@ -1,4 +1,6 @@
-//! The rules about consumer groups.
+//! Tests for the readiness rules about consumer groups. Each case changes the facts (the `Scene`)
+//! of a mirror whose group `billing` consumes `orders`, and lists the expected findings as
+//! "severity code".
 #![cfg(test)]
 
 use truemirror_config::Scope;
@@ -28,7 +30,7 @@ fn record_commits(scene: &mut Scene, own: OwnCommits) {
 }
 
 #[test]
-fn a_group_is_ready_only_if_it_is_known_to_resume_where_it_was() {
+fn a_group_is_ready_only_if_it_would_resume_at_its_committed_offset() {
     let cases: &[Case] = &[
         ("equal offsets", |_| {}, &[]),
         (
@@ -168,7 +170,7 @@ fn a_group_is_ready_only_if_it_is_known_to_resume_where_it_was() {
 }
 
 #[test]
-fn a_switch_stops_no_topic_while_a_group_would_skip_records_or_is_unknown() {
+fn the_final_check_blocks_a_switch_if_a_group_would_skip_or_cannot_be_read() {
     let cases: &[Case] = &[
         ("equal offsets", |_| {}, &[]),
         (
@@ -214,7 +216,7 @@ fn between_switches() -> Scene {
 }
 
 #[test]
-fn a_group_that_moves_later_than_its_topic_skips_nothing_unnoticed() {
+fn skipped_records_are_reported_for_a_group_that_moves_after_its_topic() {
     let cases: &[Case] = &[
         (
             "progress on the old cluster",
@@ -264,7 +266,7 @@ fn a_group_that_moves_later_than_its_topic_skips_nothing_unnoticed() {
 }
 
 #[test]
-fn a_skip_has_one_command_to_rewind_the_group_and_one_to_accept_it() {
+fn the_remedy_for_skipped_records_offers_to_rewind_the_group_or_accept_the_skip() {
     let mut scene = Scene::healthy();
     scene.commit(Destination, "orders", 100);
 

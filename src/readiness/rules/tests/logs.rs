@@ -1,4 +1,6 @@
-//! The rules about the topics, the logs and the clusters of a running mirror.
+//! Tests for the readiness rules about the topics, logs and clusters of a running mirror. Each case
+//! changes the facts (the `Scene`) of a healthy mirror, and lists the expected findings as
+//! "severity code".
 #![cfg(test)]
 
 use std::collections::BTreeMap;
@@ -44,7 +46,7 @@ fn with_longer_copy() -> Scene {
 }
 
 #[test]
-fn the_initial_sync_ends_at_the_first_ends_or_at_the_end_of_the_source() {
+fn the_initial_sync_completes_at_the_sources_initial_or_current_end_offset() {
     let cases: &[Case] = &[
         ("under way", |_| {}, &["wait first-copy"]),
         (
@@ -72,7 +74,7 @@ fn the_initial_sync_ends_at_the_first_ends_or_at_the_end_of_the_source() {
 }
 
 #[test]
-fn only_a_record_of_a_client_in_a_running_copy_is_a_foreign_write() {
+fn only_a_client_record_in_a_mirroring_partition_counts_as_a_foreign_write() {
     let cases: &[Case] = &[
         ("a record of a client", |_| {}, &["obstacle foreign-writer"]),
         (
@@ -100,7 +102,7 @@ fn only_a_record_of_a_client_in_a_running_copy_is_a_foreign_write() {
 }
 
 #[test]
-fn whatever_would_keep_a_switch_from_completing_is_not_ready() {
+fn conditions_that_would_prevent_a_switch_make_the_mirror_not_ready() {
     let cases: &[Case] = &[
         (
             "a short lag",
@@ -235,7 +237,7 @@ fn whatever_would_keep_a_switch_from_completing_is_not_ready() {
 }
 
 #[test]
-fn other_faults_leave_a_switch_possible() {
+fn minor_problems_are_reported_but_do_not_block_a_switch() {
     let cases: &[Case] = &[
         (
             "a failed quota sync",
@@ -317,7 +319,7 @@ fn set_replay(scene: &mut Scene, replay: Result<ReplayState, Unread>) {
 }
 
 #[test]
-fn rescued_records_are_an_action_until_they_are_known_to_be_replayed() {
+fn rescued_records_need_action_until_they_are_known_to_be_replayed() {
     let cases: &[Case] = &[
         (
             "not replayed",
@@ -359,7 +361,7 @@ fn rescued_records_are_an_action_until_they_are_known_to_be_replayed() {
 }
 
 #[test]
-fn a_count_of_offsets_is_unknown_if_a_log_is() {
+fn the_mirrored_offset_count_is_unknown_if_a_log_cannot_be_read() {
     for (log, expected) in [(Ok(0..=100), Some(100)), (timed_out(), None)] {
         let mut scene = Scene::healthy();
         scene.set_log(Destination, log);
@@ -368,7 +370,7 @@ fn a_count_of_offsets_is_unknown_if_a_log_is() {
 }
 
 #[test]
-fn a_partition_that_its_owner_reports_as_slow_is_an_action() {
+fn a_partition_with_growing_lag_needs_action() {
     let partition = DescribedMirrorPartition {
         error_message: Some("[slow-transactions] too many".into()),
         ..DescribedMirrorPartition::default()

@@ -1,4 +1,5 @@
-//! Tables of facts, each with the findings that the rules must make of them.
+//! Table-driven tests for the readiness rules. Each case builds a set of facts without a cluster,
+//! and lists the findings that the rules must produce.
 #![cfg(test)]
 
 mod finish;

@@ -1,4 +1,6 @@
-//! The rules about topics that a switch or a failover has moved.
+//! Tests for the readiness rules about topics that a switch or failover has moved. Each case
+//! changes the facts (the `Scene`) of a switched topic, and lists the expected findings as
+//! "severity code".
 #![cfg(test)]
 
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
@@ -50,7 +52,7 @@ fn stop_with_unconfirmed_offsets(scene: &mut Scene) {
 }
 
 #[test]
-fn a_moved_topic_has_a_finding_for_each_thing_that_is_left_to_do() {
+fn each_remaining_action_after_a_switch_or_failover_gets_a_finding() {
     let cases: &[Case] = &[
         ("nothing", |_| {}, &[]),
         (

@@ -1,4 +1,6 @@
-//! The rules about a destination that somebody else operates.
+//! Tests for the readiness rules about a restricted destination, where the ACL sync fails or the
+//! limits are lower. Each case changes the facts (the `Scene`) of a healthy mirror, and lists the
+//! expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::access::authorizer::{Decision, Settings};
@@ -17,7 +19,7 @@ fn fail_acl_sync(scene: &mut Scene) {
     scene.note_lasting(Kind::JobFailed, None, Some(JobName::Acls.name()));
 }
 
-/// Both clusters are closed by default, and the sync has not copied the ACLs yet.
+/// Both clusters deny access by default, and the ACLs have not been synced yet.
 fn before_the_acl_sync() -> Scene {
     let mut scene = Scene::healthy();
     scene.setup.mirror.acls.filter.push("*").unwrap();
@@ -66,7 +68,7 @@ fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() 
 }
 
 #[test]
-fn lower_limits_on_the_destination_are_notes() {
+fn lower_limits_on_the_destination_are_reported_without_blocking_a_switch() {
     let cases: &[Case] = &[
         (
             "a capped batch size",

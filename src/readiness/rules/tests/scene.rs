@@ -1,4 +1,6 @@
-//! The facts of a healthy one-way mirror from `east` to `west`, for a test to change.
+//! The fixture for the tests of the readiness rules. A `Scene` holds the facts of a healthy one-way
+//! mirror from `east` to `west`, which a test modifies before it applies the rules. A *note* is an
+//! entry in the state topic.
 #![cfg(test)]
 
 use std::collections::BTreeMap;
@@ -296,7 +298,7 @@ impl Scene {
         self.records.push(ShardRecord::Note(key, Some(note)));
     }
 
-    /// Notes that a difference has lasted.
+    /// Records in the state topic that a difference between the clusters has persisted.
     pub(super) fn note_lasting(
         &mut self,
         kind: DifferenceKind,

@@ -1,4 +1,6 @@
-//! The rules about topics that the source has deleted or recreated, and about gaps in the fence.
+//! Tests for the readiness rules about topics that were deleted or recreated on the source, and
+//! about standby topics without a write fence. Each case changes the facts (the `Scene`) of a
+//! healthy mirror, and lists the expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::access::authorizer::example_rules;
@@ -54,7 +56,7 @@ fn want_fence(scene: &mut Scene, acls: &str) {
 }
 
 #[test]
-fn only_a_recreated_topic_that_waits_for_an_operator_is_a_blocker() {
+fn a_recreated_topic_is_a_blocker_only_if_its_replacement_needs_approval() {
     let cases: &[Case] = &[
         (
             "a deleted topic",
@@ -89,7 +91,7 @@ fn only_a_recreated_topic_that_waits_for_an_operator_is_a_blocker() {
 }
 
 #[test]
-fn a_deleted_topic_may_be_recreated_while_the_source_is_unreachable() {
+fn warns_that_a_deleted_topic_may_have_been_recreated_on_an_unreachable_source() {
     let cases: &[Case] = &[
         (
             "a reachable source",
@@ -110,7 +112,7 @@ fn a_deleted_topic_may_be_recreated_while_the_source_is_unreachable() {
 }
 
 #[test]
-fn a_source_without_any_mirrored_topic_is_a_blocker() {
+fn a_source_that_has_lost_all_mirrored_topics_is_a_blocker() {
     let cases: &[Case] = &[(
         "a wiped source",
         |scene| scene.topics(Source).clear(),
@@ -120,7 +122,7 @@ fn a_source_without_any_mirrored_topic_is_a_blocker() {
 }
 
 #[test]
-fn a_topic_that_an_application_can_write_on_the_standby_is_named() {
+fn topics_that_applications_can_write_to_on_the_standby_are_reported() {
     let cases: &[Case] = &[
         (
             "a fenced writer",
