@@ -1,5 +1,6 @@
-//! The commands that write configurations: `init` with its importers for MirrorMaker 2, `reverse`
-//! and `strimzi`. Must not change a cluster.
+//! The commands that generate configuration: `init`, with its importers for MirrorMaker 2,
+//! `reverse` for the failback direction, and `strimzi` for `KafkaTopic` resources. None of them
+//! changes a cluster.
 
 pub mod init;
 pub mod quoting;

@@ -1,4 +1,4 @@
-//! Writes texts as keys and values of TOML. Must not know which keys there are.
+//! Quotes and escapes strings as TOML keys and values, for generated configuration files.
 
 /// A name as a key: bare where that is allowed.
 pub fn key(name: &str) -> String {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_quoted_where_it_must_be() {
+    fn toml_keys_are_quoted_only_when_necessary() {
         for (name, wanted) in [
             ("alice", "alice"),
             ("A-1_z", "A-1_z"),

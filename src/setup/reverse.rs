@@ -1,5 +1,6 @@
-//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send
-//! requests: `check` does.
+//! `truemirror reverse`: prints the configuration of the reverse mirror, for failing back after a
+//! failover. It swaps the two clusters, and marks the settings that the operator must fill in or
+//! review. It sends no requests; `check` tests the result.
 
 use std::net::SocketAddr;
 
@@ -35,7 +36,7 @@ pub enum ReverseError {
     Mirror(#[from] NotOneMirror),
 }
 
-/// Keys of one host or one direction, with the line that replaces them.
+/// Settings that are specific to one host or direction, with the comment that replaces them.
 const FILL_IN: [FillIn; 3] = [
     FillIn {
         table: "destination",
@@ -57,7 +58,7 @@ const FILL_IN: [FillIn; 3] = [
     },
 ];
 
-/// Comments in front of tables.
+/// Comments placed before sections.
 const NOTES: [(&str, &str); 4] = [
     (
         "destination.security",
@@ -91,7 +92,8 @@ const MARKS: Marks<'static> = Marks {
     fill_in: &FILL_IN,
 };
 
-/// The configuration for the way back, as TOML with comments on what must be filled in or checked.
+/// The configuration of the reverse mirror, as TOML with comments on what must be filled in or
+/// checked.
 ///
 /// # Errors
 /// See [`ReverseError`].
@@ -154,7 +156,8 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
     Ok(header + &written(&tables, &mirror, &MARKS))
 }
 
-/// The comment at the top, with the keys that the table `forth` of mirror `name` still needs.
+/// The comment at the top, including the settings that the original mirror `name` (`forth`) still
+/// needs.
 fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> String {
     let mut out = format!(
         "# The reverse mirror of {name}. Run truemirror with this file near the brokers of the old \
@@ -188,7 +191,7 @@ fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> Stri
     out
 }
 
-/// The way back of a mirror with `mirror.topics.start`. It gets no pair and no policy, because it
+/// The reverse of a mirror with `mirror.topics.start`. It gets no pair and no policy, because it
 /// must not delete the originals: only they have the older records.
 fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String {
     let mut topics = take_table(&mut mirror, "topics");
@@ -333,7 +336,7 @@ method = "takeover"
             text.contains("on_divergence = \"recreate\"\non_gap = \"fail\""),
             "{text}"
         );
-        // The login moves with its cluster.
+        // The credentials move with their cluster.
         let there = text.find("[mirror.source.security]").unwrap();
         assert!(text[there..].contains("username = \"writer\""), "{text}");
         assert_eq!(
@@ -341,7 +344,7 @@ method = "takeover"
             3
         );
 
-        // Twice is the same cluster again.
+        // Reversing twice gives the original direction.
         let again: Table = toml::from_str(&text).unwrap();
         let again = reversed(&again, "us-to-eu", None).unwrap();
         let again = Config::parse("forth", &again, None).unwrap();
@@ -350,7 +353,7 @@ method = "takeover"
     }
 
     #[test]
-    fn a_name_without_directions_gets_an_ending() {
+    fn the_reverse_mirror_name_swaps_the_clusters_or_appends_back() {
         for (name, back) in [
             ("a-to-b", "b-to-a"),
             ("plain", "plain-back"),

@@ -1,6 +1,7 @@
-//! `truemirror strimzi`: prints a `KafkaTopic` for each copy, with the `spec.config` that the topic
-//! has after `stop`. Strimzi's Topic Operator deletes every config that the spec does not name.
-//! Must not change a cluster, nor need the source.
+//! `truemirror strimzi`: prints a Strimzi `KafkaTopic` for each mirrored topic, with the
+//! `spec.config` that the topic should have after a switch or failover. This matters because the
+//! Topic Operator deletes every config that the spec does not list. It only reads from the
+//! destination, so it works while the source is down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use truemirror_preflight::mirrors::{UnknownMirror, selected};
 use truemirror_preflight::survey::{self, Connected, connect};
 use truemirror_terminal::arguments::ConfigArgs;
 
-/// Topics of one DescribeConfigs.
+/// The number of topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 100;
 
 /// Arguments of `strimzi`.
@@ -63,7 +64,7 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
     Ok(documents.collect())
 }
 
-/// The configs that each copy has after its stop.
+/// The configs that each mirrored topic has once mirroring stops.
 async fn stopped_configs(
     config: &Config,
     mirrors: &[&Mirror],
@@ -98,7 +99,7 @@ async fn stopped_configs(
     Ok(topics)
 }
 
-/// For each existing copy of `mirrors`, the configs that its stop sets back.
+/// For each existing topic of `mirrors`, the configs that are restored when mirroring stops.
 fn restored_configs(
     states: &ReadModel,
     mirrors: &[&Mirror],
@@ -112,7 +113,7 @@ fn restored_configs(
     }
     restored.retain(|topic, _| destination.listing.topics.contains_key(topic));
 
-    // Another mirror may hold a topic that this mirror has stopped.
+    // Another mirror may be overriding the configs of a topic that this mirror has stopped.
     for mirror in states.mirrors().keys() {
         for (topic, value) in states.topics(mirror) {
             if let Some(restored) = restored.get_mut(&topic) {
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_resources_are_valid_and_differ() {
+    fn kubernetes_resource_names_are_valid_and_unique() {
         assert_eq!(resource_name("orders.eu-1"), "orders.eu-1");
         let names = ["_Orders", "_orders", "a._b"].map(resource_name);
         assert!(names[0].starts_with("orders-") && names[0] != names[1]);

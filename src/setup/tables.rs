@@ -1,11 +1,12 @@
-//! Writes a configuration as TOML text, with comments. Must not choose keys or values.
+//! Serializes a configuration as TOML text, with comments before sections and in place of omitted
+//! settings. `reverse` and other commands that derive a configuration choose its content.
 
 use toml::{Table, Value};
 
 /// Comments in a written configuration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Marks<'m> {
-    /// Tables, and the lines in front of them.
+    /// Section names, and the comment lines that precede them.
     pub notes: &'m [(&'m str, &'m str)],
     pub fill_in: &'m [FillIn],
 }
@@ -72,7 +73,7 @@ fn write_table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) 
 
 fn literal(value: &Value) -> String {
     match value {
-        // JSON escapes are valid in TOML. Only TOML refuses a bare DEL.
+        // JSON escapes are valid in TOML, but only TOML rejects an unescaped DEL.
         Value::String(text) => serde_json::Value::from(text.as_str())
             .to_string()
             .replace('\u{7f}', "\\u007f"),

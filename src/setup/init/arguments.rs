@@ -1,4 +1,5 @@
-//! The command line of `init`. Must not read files.
+//! The command-line arguments of `truemirror init`, which generates a configuration file, and the
+//! parsers for their values. No file is read here.
 
 use std::path::PathBuf;
 
@@ -113,7 +114,7 @@ impl InitArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Servers {
     pub addresses: Vec<Address>,
-    /// The protocols that were typed in front of addresses. An address without one has no entry.
+    /// The protocols given as prefixes, such as `SSL://`. An address without one has no entry.
     pub schemes: Vec<&'static str>,
 }
 
@@ -170,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_have_commas_spaces_and_protocols() {
+    fn addresses_may_be_separated_by_commas_or_spaces_and_have_a_protocol_prefix() {
         let line = [
             "truemirror",
             "init",

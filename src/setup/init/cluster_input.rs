@@ -1,5 +1,6 @@
-//! Detects the security protocol of one cluster, and prompts for missing settings. Must not change
-//! the cluster.
+//! The step of `truemirror init` that connects to one cluster. It detects the security protocol by
+//! trial, prompts for any missing address or credentials, and reads the cluster's metadata. It
+//! changes nothing on the cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,8 +34,8 @@ pub(super) struct Given {
     pub(super) keys: Keys,
 }
 
-/// Detects the security protocol of the cluster, and prompts for each missing key. `previous_keys`
-/// has the defaults of the prompts.
+/// Detects the cluster's security protocol, and prompts for each missing setting. `previous_keys`
+/// supplies the defaults for the prompts.
 pub(super) async fn detect(
     given: &Given,
     previous_keys: &Keys,
@@ -91,7 +92,7 @@ pub(super) async fn detect(
     }
 }
 
-/// The facts from a good connection to a cluster.
+/// What a successful connection reveals about a cluster.
 struct Probe {
     metadata: Arc<Metadata>,
     acl_support: AclSupport,
@@ -100,8 +101,8 @@ struct Probe {
     takeover_support: Support,
 }
 
-/// Reads the brokers and topics of the cluster, and finds out if an authorizer may hide topics.
-/// Other keys can mend the inner error, but not the outer one.
+/// Reads the cluster's brokers and topics, and finds out whether an authorizer may hide topics.
+/// Different security settings may fix the inner error, but not the outer one.
 async fn probe(
     name: &ClusterName,
     servers: &[Address],
@@ -134,7 +135,7 @@ async fn probe_acls(cluster: &Cluster) -> AclSupport {
     }
 }
 
-/// The addresses of `flag`, and the keys for them.
+/// The addresses given with `flag`, and the security settings adjusted to their protocol prefixes.
 pub(super) fn given_servers(
     servers: &Servers,
     keys: &Keys,
@@ -145,7 +146,7 @@ pub(super) fn given_servers(
     Ok((servers.addresses.clone(), keys))
 }
 
-/// Typed addresses, and the keys for them.
+/// The addresses typed at a prompt, and the security settings adjusted to their protocol prefixes.
 pub(super) fn typed_servers(answer: &str, keys: &Keys) -> Result<(Vec<Address>, Keys), String> {
     let servers = Servers::parse(answer).map_err(|error| error.to_string())?;
     Ok((servers.addresses, keys.with_schemes(&servers.schemes)?))

@@ -1,5 +1,6 @@
-//! Says which copies of MirrorMaker 2 at the destination a mirror can continue. Must not compare
-//! records: `plan` does.
+//! When `truemirror init` imports a MirrorMaker 2 configuration, this reports which of
+//! MirrorMaker's existing topics on the destination can be reused, and which topics will no longer
+//! be replicated. `plan` compares the records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use super::{InitError, print};
 /// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The most topics that get a line of their own.
+/// The maximum number of topics that are listed individually.
 const EXPLAINED_TOPICS: usize = 10;
 
-/// Prints the fate of the existing copies of one mirror.
+/// Prints what will happen to the existing copies of one mirror.
 pub(super) async fn report(
     config: &Config,
     mirror: &Mirror,
@@ -99,7 +100,7 @@ pub(super) async fn report(
     Ok(())
 }
 
-/// Names the topics that MirrorMaker 2 copies, and that have no copy among `copies`.
+/// Lists the topics that MirrorMaker 2 replicates but that are not among `copies`.
 fn report_dropped(
     mirror: &Mirror,
     draft: &Draft,
@@ -129,7 +130,7 @@ fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<St
     let mut continued = Vec::new();
     let mut others = Vec::new();
 
-    // A cluster that did not answer has the only row.
+    // If a cluster did not respond, its row is the only one.
     let silent = rows.iter().find(|row| row.is_about_cluster());
     for &topic in topics {
         let mut rows_of_topic = rows.iter().filter(|row| row.is_about_topic(topic));
@@ -211,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_continues_only_if_the_plan_has_nothing_against_it() {
+    fn an_existing_topic_is_reusable_only_if_the_plan_does_not_reject_it() {
         let row = |what, name: &str, action| Row {
             mirror: "m".to_owned(),
             what,

@@ -1,4 +1,6 @@
-//! The sentences on the decisions of `init`, which the file and the screen share. Must not print.
+//! The sentences that explain what `truemirror init` has decided: the repair policy, the write
+//! fence, ACL sync and the handling of new topics. The same text appears as comments in the
+//! generated file and in the summary on the screen.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +15,7 @@ pub(super) struct Repair {
     pub(super) effect: String,
 }
 
-/// The repair of `standby` in a pair. These values are also the defaults of a pair's file.
+/// The repair policy for `standby` in a pair. These values are also the defaults for a pair.
 pub(super) fn repair_in_pair(standby: &Detected) -> Repair {
     let name = &standby.name;
     let (policy, removal) = if standby.takeover.is_some() {
@@ -119,7 +121,8 @@ pub(super) fn new_topics(draft: &Draft) -> String {
     }
 }
 
-/// The risk of the port for brokers; `None` without takeovers, or if certificates guard the port.
+/// A warning about the takeover port; `None` without takeovers, or if client certificates protect
+/// it.
 pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     let name = &cluster.name;
     let keys = cluster.takeover.as_ref()?;

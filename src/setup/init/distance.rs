@@ -1,5 +1,5 @@
-//! Says if a new mirror's source is too distant for `limits.memory`. Must not change this limit:
-//! containers are sized by it.
+//! The step of `truemirror init` that warns if the latency to the source is too high for
+//! `limits.memory`. It does not raise the limit itself, because containers are sized by it.
 
 use truemirror_config::{Config, Mirror};
 use truemirror_inventory::Endpoint;

@@ -1,4 +1,5 @@
-//! The clusters and mirrors of the file that `init` is about to write. Must not connect or prompt.
+//! The data from which `truemirror init` writes the configuration file: what was detected about
+//! each cluster (`Detected`), and what was chosen for each mirror (`Draft`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +28,9 @@ pub(super) struct Detected {
     /// The principal, if the broker does not map it.
     pub(super) principal: String,
     pub(super) acl_support: AclSupport,
-    /// An IAM policy grants the permissions of this login.
+    /// The permissions of these credentials come from an IAM policy.
     pub(super) has_iam: bool,
-    /// False also if the brokers do not show their configs.
+    /// Also false if the brokers' configs cannot be read.
     pub(super) has_tiered_storage: bool,
     pub(super) takeover_support: Support,
     /// `None` if truemirror works without the controllers of this cluster.
@@ -60,7 +61,7 @@ impl Detected {
         self.servers.iter().all(is_loopback)
     }
 
-    /// A note for a cluster that shows no topic that a mirror can have.
+    /// A note for a cluster on which no topic that could be mirrored is visible.
     pub(super) fn no_topics_note(&self) -> Option<String> {
         if !user_topics(&self.metadata).is_empty() {
             return None;
@@ -89,11 +90,11 @@ pub(super) struct Draft {
     /// Patterns.
     pub(super) topics: Vec<String>,
     pub(super) settings: Settings,
-    /// The text in front of the names of MirrorMaker 2's copies.
+    /// The prefix that MirrorMaker 2 gives its replicated topics.
     pub(super) prefix: Option<String>,
 }
 
-/// Further keys of a mirror. An empty list and `None` leave the default.
+/// The optional settings of a mirror. An empty list or `None` keeps the default.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
     pub(super) refresh_seconds: Option<u32>,
@@ -113,8 +114,8 @@ pub(super) struct Settings {
     pub(super) copied_today: TopicFilter,
 }
 
-/// The topics of the source that a mirror can have. Names with two underscores in front belong to
-/// programs, such as truemirror.
+/// The source's topics that can be mirrored. Names that start with two underscores belong to tools
+/// such as truemirror.
 pub(super) fn user_topics(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
     let topics = source.topics.iter().map(|(name, topic)| (&**name, topic));
     topics

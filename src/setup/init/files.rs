@@ -1,5 +1,6 @@
-//! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without
-//! consent. Must not prompt.
+//! Writes the files of `truemirror init`: the configuration, and the passwords that were typed at a
+//! prompt. It replaces a file only if the caller has obtained consent, and removes new password
+//! files again if `init` is aborted.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -36,7 +37,7 @@ impl Files {
         Ok(files)
     }
 
-    /// A name beside the configuration that no other process uses.
+    /// A temporary file name next to the configuration, unique to this process.
     fn draft(&self) -> PathBuf {
         self.config
             .with_extension(format!("draft-{}", std::process::id()))
@@ -47,7 +48,7 @@ impl Files {
         self.config.with_extension(name)
     }
 
-    /// True if this run did not create the file, but it is there.
+    /// True if the file exists and this run did not create it.
     pub(super) fn is_foreign(&self, place: &Path) -> bool {
         !self.created.iter().any(|created| created == place) && fs::symlink_metadata(place).is_ok()
     }
@@ -63,8 +64,8 @@ impl Files {
         Ok(())
     }
 
-    /// Removes the new password files that the configuration `text` does not name. They belong to
-    /// answers that the operator has taken back.
+    /// Removes the new password files that the configuration `text` does not refer to. They are
+    /// left from answers that the operator later changed.
     pub(super) fn remove_unused(&self, text: &str) -> io::Result<()> {
         for place in &self.created {
             if !text.contains(&value(&std::path::absolute(place)?.to_string_lossy())) {
@@ -74,8 +75,8 @@ impl Files {
         Ok(())
     }
 
-    /// Writes the configuration, after which the passwords stay. Without `replace` an existing file
-    /// is an error.
+    /// Writes the configuration, after which the password files are kept. Without `replace`, an
+    /// existing file is an error.
     pub(super) fn write_config(&mut self, text: &str, replace: bool) -> io::Result<()> {
         if replace {
             write(&self.draft(), &self.config, text, FOR_ALL)?;
@@ -92,7 +93,7 @@ impl Files {
 }
 
 impl Drop for Files {
-    /// Removes the passwords of a run that did not come to its end.
+    /// Removes the password files of a run that did not complete.
     fn drop(&mut self) {
         for password in &self.created {
             fs::remove_file(password).ok();
@@ -100,8 +101,8 @@ impl Drop for Files {
     }
 }
 
-/// A new file for the owner of its directory, also if root creates it: a service must be able to
-/// read its password.
+/// Creates a file that belongs to the owner of its directory, even when run as root, because the
+/// service must be able to read its password.
 fn create(path: &Path, mode: u32) -> io::Result<File> {
     let file = OpenOptions::new()
         .write(true)
@@ -109,14 +110,13 @@ fn create(path: &Path, mode: u32) -> io::Result<File> {
         .mode(mode)
         .open(path)?;
     if let Some(owner) = path.parent().and_then(|place| fs::metadata(place).ok()) {
-        // Only root may give files away.
+        // Only root may change the owner, so a failure is ignored.
         fchown(&file, Some(owner.uid()), Some(owner.gid())).ok();
     }
     Ok(file)
 }
 
-/// Writes a file whole before it takes its place, because a running truemirror reads a changed file
-/// at once.
+/// Writes to a temporary file and renames it, because a running truemirror reloads a changed file.
 fn write(draft: &Path, path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let written = create(draft, mode)
         .and_then(|mut file| file.write_all(text.as_bytes()))
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_that_the_configuration_does_not_name_is_removed() {
+    fn password_files_that_the_configuration_does_not_use_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let mut files = Files::beside(&dir.path().join("truemirror.toml")).unwrap();
         let [used, unused] = ["used", "unused"].map(|name| files.password_path(name));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_needs_consent_and_passwords_stay_only_with_their_configuration() {
+    fn files_are_replaced_only_with_consent_and_an_abort_removes_new_passwords() {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("truemirror.toml");
         let names = || {

@@ -1,5 +1,6 @@
-//! Says how long the offsets without records of a new mirror take. Must not estimate:
-//! `survey::cost` does.
+//! The step of `truemirror init` that prints how long a new mirror will take to *fill* the source's
+//! offsets that have no record (expired or compacted away), as identical offsets require.
+//! `survey::cost` computes the estimate.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -19,10 +20,10 @@ use super::{InitError, print};
 /// Time limit for the estimate of one mirror.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most topics that get a line of their own.
+/// The maximum number of topics that are listed individually.
 const SHOWN_TOPICS: usize = 10;
 
-/// Prints nothing if the mirror has no such offsets worth a line.
+/// Prints nothing if the time is negligible.
 pub(super) async fn report(
     config: &Config,
     mirror: &Mirror,
@@ -69,7 +70,7 @@ async fn estimate_costs(config: &Config, mirror: &Mirror) -> Option<Costs> {
     Some(costs)
 }
 
-/// Refused topics come first, then the slowest.
+/// Topics that would fail come first, then the slowest.
 fn lines_of(costs: Costs) -> Vec<String> {
     let mut topics = costs.topics;
     topics.retain(|cost| cost.is_notable());
@@ -89,7 +90,7 @@ fn lines_of(costs: Costs) -> Vec<String> {
 
     let (total, faster) = costs.total.map(|total| (total.found, total.faster)).unzip();
     lines.extend(total);
-    // The remedy of a refusal has the faster method too.
+    // The remedy for a topic that would fail already includes the faster method.
     let remedy = topics.into_iter().find_map(|cost| cost.refusal);
     lines.extend(remedy.or_else(|| faster.flatten()));
     lines.extend(costs.unreadable.map(|error| error.found));

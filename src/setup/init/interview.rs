@@ -1,5 +1,6 @@
-//! Completes a request: looks at the clusters, and asks the operator for all that is still open.
-//! Must not write the configuration.
+//! The questions of `truemirror init`. It inspects the clusters and asks the operator for whatever
+//! the arguments have left open: cluster names, topics, ACL sync and controller access. The caller
+//! writes the configuration.
 
 use truemirror_config::CONFIG_EXCLUDE;
 use truemirror_config::is_topic_name;
@@ -21,8 +22,9 @@ use super::{InitError, old_copies, print, takeover};
 
 const ALL_TOPICS: &str = ".*";
 
-/// Asks for the job, for the names of the clusters, so that all later questions can use them, and
-/// for the failback. `--migration`, `--pair` and `--from` have decided all of this.
+/// Asks whether this is a migration or a standby, for the names of the clusters (first, so that
+/// later questions can use them), and whether failback is wanted. It is skipped if `--migration`,
+/// `--pair` or `--from` has already decided this.
 pub(super) fn name_clusters(request: &mut Request, prompt: &Prompt) -> Result<(), StdinError> {
     let ([mirror], None) = (
         request.mirrors.as_mut_slice(),
@@ -115,8 +117,8 @@ pub(super) fn choose_prefix(
     Ok(())
 }
 
-/// Connects to the source of each mirror, and then to the destination. The keys of each cluster are
-/// the defaults in the prompts for the next one.
+/// Connects to the source of each mirror, and then to the destination. Each cluster's security
+/// settings are the defaults in the prompts for the next one.
 pub(super) async fn detect_clusters(
     request: &Request,
     prompt: Option<&Prompt>,

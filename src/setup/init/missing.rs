@@ -1,5 +1,6 @@
-//! Prompts for the security keys that a connection lacks, and stores typed passwords. Must not
-//! connect.
+//! When a connection attempt of `truemirror init` shows that a security setting is missing, this
+//! prompts for it: a CA, a client certificate or SASL credentials. Passwords are stored in files
+//! next to the configuration. `negotiation` decides what to ask for.
 
 use std::io::Read as _;
 
@@ -11,7 +12,7 @@ use super::prompt::Prompt;
 use super::security::{Keys, MECHANISMS, MissingSetting};
 use super::{InitError, may_replace};
 
-/// The keys of one server, and the prompt that completes them.
+/// The security settings of one server, and the prompt that completes them.
 pub(super) struct Missing<'a> {
     pub(super) peer: &'a Peer,
     /// The defaults of the prompts.
@@ -22,7 +23,7 @@ pub(super) struct Missing<'a> {
 }
 
 impl Missing<'_> {
-    /// Prompts for the keys that a connection lacks.
+    /// Prompts for the settings that the connection is missing.
     pub(super) fn prompt_for(&mut self, missing_setting: MissingSetting) -> Result<(), InitError> {
         let name = &self.peer.name;
         match missing_setting {
@@ -30,7 +31,7 @@ impl Missing<'_> {
             MissingSetting::Authority => self.ask_for_authority()?,
             MissingSetting::Certificate => self.ask_for_certificate()?,
             MissingSetting::KeyPassword => self.ask_for_key_password()?,
-            // The broker has not looked at the user and the password yet.
+            // The broker has not checked the username and password yet, so keep them.
             MissingSetting::Mechanism(name) if self.keys.get("username").is_some() => {
                 self.keys.set("sasl_mechanism", name);
                 self.ask_for_mechanism()?;
@@ -210,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_is_known_by_its_content() {
+    fn the_type_of_a_key_store_is_detected_from_its_content() {
         for (name, wanted) in [
             ("stores/trust.jks", Some(Store::Jks)),
             ("stores/ec-384.p12", Some(Store::Pkcs12)),

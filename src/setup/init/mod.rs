@@ -1,5 +1,6 @@
 //! `truemirror init`: inspects two clusters and writes the configuration of a mirror between them.
-//! Must not change a cluster, nor replace a file without consent.
+//! Its input comes from arguments, from prompts, or from a MirrorMaker 2 configuration. It never
+//! changes a cluster, and replaces a file only with consent.
 
 mod arguments;
 mod cluster_input;
@@ -76,7 +77,7 @@ pub enum InitError {
     Write {
         /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A cluster cannot be reached.
@@ -102,13 +103,13 @@ pub enum InitError {
     /// The inputs do not make a valid configuration.
     #[error("{0}")]
     Config(#[from] ConfigErrors),
-    /// An address that the client does not take.
+    /// An address is invalid.
     #[error("{0}")]
     Address(#[from] BadAddress),
     /// An input cannot be read.
     #[error("{0}")]
     Typed(#[from] StdinError),
-    /// Standard output.
+    /// Writing to standard output failed.
     #[error("cannot write the result: {0}")]
     Output(#[source] io::Error),
 }
@@ -157,7 +158,8 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
         name_clusters(&mut request, prompt)?;
     }
     choose_prefix(&mut request, args, prompt)?;
-    // Before the first connection, because a key that is not taken can be the reason why it fails.
+    // Print the notes before connecting, because an ignored setting may be why the connection
+    // fails.
     print(&request.notes.text(&args.imported_files()))?;
 
     let (sources, mut destination) =
@@ -219,7 +221,8 @@ fn sites<'a>(
     }
 }
 
-/// Prints the mirrors of the written file, its decisions, and what will make the copy slow.
+/// Prints the mirrors in the new file, the decisions made, and anything that will slow down
+/// mirroring.
 async fn report_mirrors(
     path: &Path,
     config: &Config,

@@ -1,4 +1,5 @@
-//! The names of a cluster in questions, files and flags. Must not prompt.
+//! How `truemirror init` refers to a cluster, its controllers and its takeover port in prompts, in
+//! the names of password files, and in command-line flags.
 
 use std::fmt;
 
@@ -14,7 +15,7 @@ pub(super) const STANDBY_NAMES: BySide<&str> = BySide {
     destination: "backup",
 };
 
-/// Shows as `eu`, or without a name as `the source`.
+/// Displays as the chosen name, such as `east`, or else as `the source` or `the destination`.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterName {
     pub(super) side: Side,
@@ -22,7 +23,7 @@ pub(super) struct ClusterName {
 }
 
 impl ClusterName {
-    /// For names of files and for `--side`: `eu`, or `source`.
+    /// For file names and for `--side`: `east`, or `source`.
     pub(super) fn word(&self) -> String {
         self.chosen.clone().unwrap_or_else(|| self.side.to_string())
     }
@@ -70,9 +71,9 @@ impl fmt::Display for ClusterName {
 /// A server that has security settings of its own.
 pub(super) struct Peer {
     pub(super) name: String,
-    /// Stands in the names of its password files.
+    /// Used in the names of its password files.
     pub(super) file_stem: String,
-    /// The text in front of one of its keys on the command line.
+    /// What precedes one of its settings on the command line, such as `--source-security`.
     pub(super) key_prefix: String,
 }
 

@@ -1,5 +1,6 @@
-//! Changes the security keys of one server after each failed connection, by itself or by a prompt.
-//! Must not connect.
+//! `truemirror init` finds a server's security settings (`Keys`) by trial. After each failed
+//! connection, this adjusts them, either automatically (enabling TLS, choosing a SASL mechanism) or
+//! by prompting the operator. The caller makes the connection attempts.
 
 use truemirror_config::Security;
 use truemirror_domain::error_chain::chain;
@@ -18,13 +19,13 @@ pub(super) struct Negotiation<'a> {
     peer: Peer,
     /// The defaults of the prompts.
     previous_keys: &'a Keys,
-    /// The error of the first try, while TLS is a guess.
+    /// The error of the plaintext attempt, while TLS is only a guess.
     before_tls: Option<ClusterError>,
 }
 
 pub(super) enum Next {
     TryAgain,
-    /// No other key would help. At a terminal the operator has seen the reason.
+    /// No other setting would help. In a terminal, the operator has already seen the reason.
     OtherAddress {
         reason: String,
     },
@@ -48,7 +49,8 @@ impl<'a> Negotiation<'a> {
                 return errors.into();
             }
 
-            // The faults of a properties file have no place among the arguments.
+            // Errors in a properties file have no position among the arguments, so report them
+            // differently.
             let name = &self.peer.name;
             let faults = errors.faults.iter();
             let lines =
@@ -57,7 +59,7 @@ impl<'a> Negotiation<'a> {
         })
     }
 
-    /// Without a terminal, a key that only the operator knows is an error.
+    /// Without a terminal, a missing setting that only the operator can supply is an error.
     pub(super) fn after_failure(
         &mut self,
         error: ClusterError,
@@ -70,7 +72,7 @@ impl<'a> Negotiation<'a> {
             None => self.security()?,
         };
 
-        // Try what needs no answer of the operator.
+        // First try what needs no input from the operator.
         let missing_setting = missing_setting(&error, &self.keys);
         if missing_setting == Some(MissingSetting::Tls) {
             self.keys.tls = true;
@@ -79,7 +81,7 @@ impl<'a> Negotiation<'a> {
         }
         let mut plain_error = self.before_tls.take();
         if missing_setting.is_some() {
-            // The server has understood the try with TLS, so the guess was right.
+            // The server understood the TLS attempt, so the guess was right.
             plain_error = None;
         } else if plain_error.is_some() {
             // TLS did not help either.
@@ -120,7 +122,8 @@ impl<'a> Negotiation<'a> {
         Ok(Next::TryAgain)
     }
 
-    /// Points the keys at a valid file of a client. False if the operator has no such file.
+    /// Prompts for a valid `client.properties`, and uses it. False if the operator has no such
+    /// file.
     pub(super) fn ask_for_properties_file(&mut self, prompt: &Prompt) -> Result<bool, StdinError> {
         let question = format!(
             "A client.properties for {}, with truemirror's credentials",
@@ -168,8 +171,8 @@ fn cause(error: &ClusterError) -> String {
     }
 }
 
-/// Takes the login or the mechanism that the broker asks for. True if the keys are then worth
-/// another try without a prompt.
+/// Enables SASL, or the mechanism that the broker asks for. Returns true if another attempt is then
+/// worthwhile without a prompt.
 fn adapt_login(keys: &mut Keys, missing_setting: Option<MissingSetting>) -> bool {
     match missing_setting {
         Some(MissingSetting::Mechanism(name)) if keys.get("sasl_mechanism").is_none() => {
@@ -178,7 +181,7 @@ fn adapt_login(keys: &mut Keys, missing_setting: Option<MissingSetting>) -> bool
         }
         Some(MissingSetting::Login) if keys.is_protocol_unknown() && !keys.login => {
             keys.login = true;
-            // The keys may be there, with another protocol in mind.
+            // The credentials may already have been given, for another protocol.
             keys.get("username").is_some()
         }
         _ => false,

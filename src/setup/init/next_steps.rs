@@ -1,4 +1,5 @@
-//! The commands that follow `init`, and the addresses of the pages. Must not print.
+//! Builds the "Next steps" text at the end of `truemirror init`: the commands that grant
+//! permissions, check the clusters and start the daemon, and the address of each status page.
 
 use std::path::Path;
 
@@ -142,7 +143,7 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
         let name = &cluster.name;
         let word = quoted(&name.word());
         let mut command = format!("{start} --side {word}");
-        // Only the configuration of a site has its login at the controllers.
+        // Only a site's own configuration has its credentials for the controllers.
         if draft.settings.is_pair && cluster.takeover.is_some() {
             command.push_str(&format!(" --site {word}"));
         }

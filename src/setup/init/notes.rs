@@ -1,10 +1,11 @@
-//! The notes on the settings of MirrorMaker 2 that `init` does not take as they are. Must
-//! not know a setting.
+//! Collects and formats the notes that `truemirror init --from` prints about MirrorMaker 2 settings
+//! that it ignores or changes. Settings with the same reason share a line, and warnings come before
+//! harmless notes.
 
 /// Whether the operator has to read a note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Weight {
-    /// Applications may get something else than before.
+    /// Applications may see different behavior than before.
     Warning,
     Harmless,
 }
@@ -76,7 +77,7 @@ impl Note {
         subjects.sort_unstable();
         subjects.dedup();
 
-        // The text of a file must not control the terminal.
+        // Text from a file must not be able to send control characters to the terminal.
         format!("{}: {}", subjects.join(", "), self.reason).replace(char::is_control, "?")
     }
 }

@@ -1,6 +1,7 @@
-//! Keeps the renamed copies of MirrorMaker 2 out of a pair. The way back selects topics at the
-//! destination by the same patterns, so it would take `eu.orders` for a new topic and copy it into
-//! the production cluster. Must not change a cluster.
+//! When `truemirror init` replaces MirrorMaker 2 with a pair, this computes the patterns that
+//! exclude MirrorMaker's prefixed topics. The reverse mirror selects topics on the standby with the
+//! same patterns, so it would otherwise treat `east.orders` as a new topic and mirror it into the
+//! production cluster.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +10,8 @@ use truemirror_terminal::selection::literal;
 
 use super::draft::user_topics;
 
-/// The patterns for `mirror.topics.exclude`. MirrorMaker 2 puts `prefix` in front of the name of
-/// each copy.
+/// The patterns for `mirror.topics.exclude`. `prefix` is what MirrorMaker 2 adds to each topic
+/// name.
 pub(super) fn patterns(prefix: &str, source: &Metadata, destination: &Metadata) -> Vec<String> {
     let originals = user_topics(source);
 
@@ -58,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn old_copies_are_excluded_and_no_original_is() {
+    fn mirrormaker_copies_are_excluded_but_original_topics_are_not() {
         let destination = cluster(&["eu.orders", "eu.deleted", "local"]);
         assert_eq!(
             patterns("eu.", &cluster(&["orders"]), &destination),

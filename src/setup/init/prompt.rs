@@ -1,4 +1,5 @@
-//! Prompts at a terminal. Must not choose the questions.
+//! The terminal prompts of `truemirror init`: free text with a default, yes or no, and hidden
+//! passwords. The callers choose the questions.
 
 use truemirror_terminal::stdin::{Input, StdinError, write_prompt};
 use zeroize::Zeroizing;

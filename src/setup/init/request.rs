@@ -1,5 +1,6 @@
-//! Joins the arguments of `init` and the configuration of MirrorMaker 2; the arguments win. Must
-//! not connect or prompt.
+//! Merges the arguments of `truemirror init` with an imported MirrorMaker 2 configuration into a
+//! `Request`, which holds everything that is known before any connection or prompt. Arguments
+//! override imported settings.
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +28,8 @@ pub(super) struct Request {
     pub(super) mirrors: Vec<Requested>,
     /// Settings of MirrorMaker 2 without an equivalent.
     pub(super) notes: Notes,
-    /// The properties file that gets the logins of connectors, and its text.
+    /// The path and content of the properties file that will hold the credentials of imported
+    /// connectors.
     pub(super) logins: Option<(PathBuf, String)>,
 }
 
@@ -39,7 +41,7 @@ pub(super) struct Requested {
     /// Patterns.
     pub(super) topics: Vec<String>,
     pub(super) settings: Settings,
-    /// The text in front of the names of MirrorMaker 2's copies.
+    /// The prefix that MirrorMaker 2 gives its replicated topics.
     pub(super) prefix: Option<String>,
 }
 
@@ -91,8 +93,8 @@ fn request_of_import(
         )));
     }
 
-    // The configuration can only point at a properties file for its logins, so the keys of
-    // connectors get such a file beside it.
+    // The configuration can refer only to a properties file for imported credentials, so the
+    // settings of connectors are written to such a file next to it.
     let has_logins =
         import.target.has_protocol() || import.flows.iter().any(|flow| flow.source.has_protocol());
     let place = args.config.config.with_extension("logins.properties");
@@ -196,7 +198,7 @@ fn given(side: Side, args: &InitArgs) -> Given {
     }
 }
 
-/// The `bootstrap.servers` of the client's file that the keys name.
+/// The `bootstrap.servers` from the `client.properties` that the security settings refer to.
 fn servers_of_properties_file(keys: &Keys) -> Option<Servers> {
     let properties = Properties::read(Path::new(keys.properties_file()?)).ok()?;
     let key = match keys.get("properties_prefix") {
@@ -228,8 +230,8 @@ fn add_security(given: &mut Given, cluster: &Cluster, file: &Path, notes: &mut N
     }
 }
 
-/// Adds the login of a cluster of Strimzi. Returns a line for each secret that is neither in the
-/// arguments nor in a file beside the resource.
+/// Adds the credentials of a Strimzi cluster. Returns a line for each secret that is neither in the
+/// arguments nor in a file next to the resource.
 fn add_login(side: Side, given: &mut Given, login: &Login) -> Vec<String> {
     if given.keys.properties_file().is_some() {
         return Vec::new();

@@ -1,5 +1,6 @@
-//! The security keys of one cluster during `init`, and the missing key behind a connection error.
-//! Must not connect or prompt.
+//! The security settings (`Keys`) that `truemirror init` collects for one cluster, and the mapping
+//! from a connection error to the setting that is probably missing. It neither connects nor
+//! prompts.
 
 use truemirror_config::{ConfigErrors, Security};
 use truemirror_kafka::cluster::ClusterError;
@@ -9,27 +10,27 @@ use truemirror_security::{TlsError, UnusablePart};
 
 use crate::quoting;
 
-/// Keys whose values can be lists, which stand without quotes.
+/// Settings whose values can be lists, which are written without quotes.
 const LISTS: [&str; 2] = ["oauth_token_command", "oauth_extensions"];
 
-/// The mechanisms with a password, the safest first.
+/// The password-based SASL mechanisms, the most secure first.
 pub(super) const MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
-/// A `[....security]` table.
+/// The settings of a security section, such as `[destination.security]`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     /// The listener uses TLS.
     pub(super) tls: bool,
-    /// The listener requires a login.
+    /// The listener requires SASL authentication.
     pub(super) login: bool,
-    /// The protocol was given, and is not to be found out.
+    /// The protocol, if it was given explicitly and must not be detected.
     given: Option<String>,
     /// Names and values in the order of the file.
     entries: Vec<(String, String)>,
 }
 
 impl Keys {
-    /// Takes `KEY=VALUE` pairs. Keys that need TLS or a login imply the protocol.
+    /// Takes `KEY=VALUE` pairs. Settings for TLS or SASL imply the protocol.
     pub(super) fn new(pairs: &[(String, String)]) -> Self {
         let mut keys = Self::default();
         for (name, text) in pairs {
@@ -57,7 +58,7 @@ impl Keys {
         keys
     }
 
-    /// These keys, and of `defaults` those that they lack.
+    /// These settings, with the missing ones taken from `defaults`.
     pub(super) fn with_defaults(&self, defaults: &[(String, String)]) -> Self {
         let mut pairs = [defaults, &self.entries].concat();
         if let Some(protocol) = &self.given {
@@ -66,8 +67,7 @@ impl Keys {
         Self::new(&pairs)
     }
 
-    /// Sets a key. A file gets its whole path, because another program reads the configuration
-    /// elsewhere.
+    /// Sets a value. File paths are made absolute, because the daemon may run in another directory.
     pub(super) fn set(&mut self, name: &str, text: &str) {
         let text = match std::path::absolute(text) {
             Ok(whole) if name.ends_with("_file") => whole.to_string_lossy().into_owned(),
@@ -97,18 +97,18 @@ impl Keys {
         self.given.is_none() && self.entries.is_empty()
     }
 
-    /// The file of Kafka's clients that has the settings, if there is one.
+    /// The `client.properties` that has the settings, if there is one.
     pub(super) fn properties_file(&self) -> Option<&str> {
         self.get("properties_file")
     }
 
-    /// True if the protocol is still to be found out.
+    /// True if the protocol has yet to be detected.
     pub(super) fn is_protocol_unknown(&self) -> bool {
         self.given.is_none() && self.properties_file().is_none()
     }
 
-    /// The keys for addresses with these protocols in front. The error names a protocol that
-    /// contradicts the keys.
+    /// The settings for addresses with these protocol prefixes. The error names a prefix that
+    /// contradicts the settings.
     pub(super) fn with_schemes(&self, schemes: &[&str]) -> Result<Self, String> {
         let mut keys = self.clone();
         let fits = |scheme: &str, tls: bool, login: bool| {
@@ -116,14 +116,14 @@ impl Keys {
         };
 
         let (protocol, contradicting) = if keys.is_protocol_unknown() {
-            // The cluster asks for the login itself.
+            // SASL need not be enabled here, because the broker will ask for it.
             keys.tls |= schemes.iter().any(|scheme| scheme.ends_with("SSL"));
             let contradicting = schemes
                 .iter()
                 .find(|scheme| !fits(scheme, keys.tls, keys.login));
             (keys.protocol(), contradicting)
         } else {
-            // The first connection reports faults of the keys.
+            // The first connection attempt reports invalid settings.
             let Ok(security) = keys.security("") else {
                 return Ok(keys);
             };
@@ -190,16 +190,16 @@ pub(super) enum MissingSetting {
     Login,
     /// This SASL mechanism.
     Mechanism(&'static str),
-    /// The certificate of the authority that signed the broker's certificate.
+    /// The certificate of the CA that signed the broker's certificate.
     Authority,
-    /// A certificate of ours.
+    /// A client certificate.
     Certificate,
     /// The password of the key in a store, which differs from that of the store.
     KeyPassword,
 }
 
 impl MissingSetting {
-    /// The arguments that give it. `key_prefix` stands in front of each key.
+    /// The arguments that supply this setting, each preceded by `key_prefix`.
     pub(super) fn remedy(self, key_prefix: &str) -> String {
         let pairs: &[&str] = match self {
             Self::Tls => &["protocol=SSL"],
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_name_the_protocol_unless_it_is_given() {
+    fn the_protocol_is_inferred_from_the_settings_unless_it_is_given() {
         for (pairs, protocol, text) in [
             (&[][..], "PLAINTEXT", "protocol = \"PLAINTEXT\"\n"),
             (
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_protocol_in_front_of_an_address_must_fit_the_keys() {
+    fn a_protocol_prefix_on_an_address_must_match_the_security_settings() {
         let login = [("username", "u"), ("password_env", "P")];
         for (pairs, schemes, wanted) in [
             (&[][..], &["SASL_SSL"][..], Ok("SSL")),
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_file_that_cannot_be_used_is_asked_for_again() {
+    fn only_the_unusable_tls_file_is_prompted_for_again() {
         let with = |ca_file| {
             keys(&[
                 ("ca_file", ca_file),
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_says_which_key_is_missing() {
+    fn connection_errors_are_mapped_to_the_missing_security_setting() {
         let side = Side::Source;
         let address = || "b:9092".parse().unwrap();
         let lost = || RequestError::Lost {

@@ -1,5 +1,5 @@
-//! The keys of the written file that belong to one site: its repair, its controllers and its ports.
-//! Must not read or write files.
+//! Generates the site-specific parts of the configuration file that `truemirror init` writes: the
+//! repair policy, controller access for takeovers, and ports. `text` assembles the whole file.
 
 use truemirror_config::{HTTP_BIND, LISTENER_BIND};
 
@@ -22,7 +22,7 @@ hide_records = true   # keys and values of records stay out of logs, reasons and
     )
 }
 
-/// The policy of a mirror without a way back.
+/// The policy of a one-way mirror.
 pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
     let fence = decisions::write_fence(draft, destination);
     let Repair { policy, effect } = decisions::repair_without_pair(destination);
@@ -38,7 +38,7 @@ pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
     text
 }
 
-/// The tables that make the file that of a pair.
+/// The sections that configure a pair.
 pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
     let active = &draft.source;
     let mut way_back = String::new();
@@ -98,7 +98,8 @@ fn site_table(cluster: &Detected) -> String {
     text + &takeover_lines(cluster, "destination.takeover.")
 }
 
-/// The keys of `[destination.takeover]`, each behind `prefix`, or a comment on their absence.
+/// The settings of `[destination.takeover]`, each preceded by `prefix`, or a comment if there are
+/// none.
 pub(super) fn takeover_lines(cluster: &Detected, prefix: &str) -> String {
     let Some(keys) = &cluster.takeover else {
         return format!(

@@ -1,4 +1,6 @@
-//! The keys of `[destination.takeover]` for one cluster during `init`. Must not connect or prompt.
+//! The settings of `[destination.takeover]` that `truemirror init` collects for one cluster, and
+//! their TOML form. They let truemirror briefly join the cluster as a broker: controller addresses,
+//! a broker ID, and the port that the other brokers connect to.
 
 use truemirror_config::{ConfigErrors, Takeover};
 use truemirror_domain::address::Address;
@@ -7,7 +9,8 @@ use truemirror_takeover::probes::BrokerSecurity;
 use super::security::Keys;
 use crate::quoting::list;
 
-/// The one key of the flag that the table does not have: a process reads it from the brokers.
+/// The only key of the flag that is not written to the file, because the daemon reads it from the
+/// brokers.
 pub(super) const PROTOCOL_KEY: &str = "inter_broker_protocol";
 
 pub(super) const PROTOCOLS: &str = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
@@ -55,7 +58,7 @@ impl TakeoverKeys {
         !self.sasl.is_empty()
     }
 
-    /// True if the port lets in a peer without a login and without a certificate.
+    /// True if the port accepts a peer with neither SASL credentials nor a client certificate.
     pub(super) fn admits_anybody(&self) -> bool {
         !self.has_login() && self.tls.get("client_ca_file").is_none()
     }

@@ -1,4 +1,5 @@
-//! The text of the configuration that `init` writes. Must not read or write files.
+//! Generates the text of the configuration file that `truemirror init` writes, including comments
+//! that explain its settings and show what each topic pattern matches. It does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -163,7 +164,7 @@ pub(super) fn filter(include: &[String], exclude: &[String]) -> TopicFilter {
     }
 }
 
-/// Text of a cluster in a comment must not begin a new line.
+/// Replaces control characters, so that text from a cluster cannot break out of a comment.
 fn comment(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
@@ -386,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comment_has_few_names() {
+    fn long_name_lists_in_comments_are_abridged() {
         let names: Vec<String> = (0..22).map(|number| number.to_string()).collect();
         assert!(shortened(&names).ends_with("18, 19 and 2 more"));
         assert_eq!(shortened(&names[..2]), "0, 1");

@@ -1,5 +1,6 @@
-//! Takes the keys of one cluster of MirrorMaker 2. Must not look at the values of security keys:
-//! the configuration points at the file for them.
+//! Imports the settings of one cluster alias from a MirrorMaker 2 configuration: its bootstrap
+//! servers, and the names of its security settings. Their values are never read, because the
+//! generated configuration refers to the original file for them.
 
 use truemirror_config::is_security_key;
 use truemirror_domain::address::Address;
@@ -17,7 +18,8 @@ pub(in crate::init) struct Cluster {
     pub(in crate::init) servers: Result<Vec<Address>, String>,
     /// The key that has the addresses.
     pub(in crate::init) servers_key: Option<String>,
-    /// The keys of TLS and the login. They need a note unless the configuration points at the file.
+    /// The keys for TLS and authentication. Each gets a note unless the configuration refers to the
+    /// file.
     pub(in crate::init) security_keys: Vec<String>,
     /// The alias with its dot, if any key begins with it.
     pub(in crate::init) prefix: Option<String>,
@@ -73,7 +75,7 @@ fn addresses(entry: &Entry) -> Result<Vec<Address>, String> {
         return Err(format!("{}: {cause}", entry.key));
     }
 
-    // Kafka's clients ignore the name of a listener in front of an address.
+    // Kafka clients ignore a listener name before an address.
     let words = entry.text()?.split(|c: char| c == ',' || c.is_whitespace());
     let bare = words.map(|word| word.split_once("://").map_or(word, |(_, rest)| rest));
     match Servers::parse(&bare.collect::<Vec<_>>().join(",")) {

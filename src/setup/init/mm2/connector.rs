@@ -1,4 +1,5 @@
-//! One connector of MirrorMaker 2, whatever form its file had.
+//! One MirrorMaker 2 connector that `truemirror init --from` imports, with its role, cluster
+//! aliases and config. It is the same whether it came from JSON, YAML or a properties file.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ impl Connector {
             );
         }
 
-        // Kafka Connect also takes a class without its package, and without this word.
+        // Kafka Connect also accepts a class name without its package, and without this suffix.
         let role = match class.trim_end_matches("Connector") {
             name if name.ends_with("MirrorSource") => Role::Records,
             name if name.ends_with("MirrorCheckpoint") => Role::Groups,
@@ -53,7 +54,8 @@ impl Connector {
 
         let mut take_alias = |side: &str| {
             let key = format!("{side}.cluster.alias");
-            // An empty alias stays a key, because it decides the names of the copies.
+            // An empty alias stays in the config, because it affects the names of the replicated
+            // topics.
             let is_named = config.get(&key).is_some_and(|alias| !alias.is_empty());
             match is_named.then(|| config.remove(&key)).flatten() {
                 Some(alias) => checked_alias(&key, alias),
@@ -77,7 +79,7 @@ impl Connector {
     }
 }
 
-/// An alias becomes a part of keys, and an item of a list. `key` is where it stands.
+/// Validates an alias, which becomes part of property keys and of a list. `key` is its setting.
 pub(super) fn checked_alias(key: &str, alias: String) -> Result<String, String> {
     let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || ",{[\\\"'".contains(c);
     if alias.is_empty() || alias.contains(is_forbidden) {

@@ -1,5 +1,6 @@
-//! Joins connectors to the keys of one `mm2.properties`. Each of their keys becomes a key or a
-//! note.
+//! Converts MirrorMaker 2 connectors into one equivalent `mm2.properties`, so that the rest of the
+//! import handles a single format. Every connector setting becomes either a property or a note for
+//! the operator. A setting is *disputed* if the connectors give it different values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::init::notes::{Notes, Weight};
 
 const BOTH_CONNECTORS: &str = "add it with another --from, or put both in one JSON or YAML file";
 
-/// The keys that connectors stand for.
+/// The properties that are equivalent to the connectors.
 #[derive(Default)]
 pub(super) struct Converted {
     keys: BTreeMap<String, String>,
@@ -17,7 +18,7 @@ pub(super) struct Converted {
     pub(super) disputed: BTreeSet<String>,
 }
 
-/// A key of several connectors.
+/// The merged value of a setting that several connectors have.
 struct Joined {
     value: String,
     is_disputed: bool,
@@ -143,7 +144,7 @@ impl Converted {
     }
 }
 
-/// Puts a backslash in front of the `special` characters, and keeps the text on one line.
+/// Escapes the `special` characters with a backslash, and keeps the text on one line.
 fn escaped(text: &str, special: &str) -> String {
     let mut escaped = String::new();
     for c in text.chars() {
@@ -220,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_with_a_flow_is_named_as_the_connector_has_it() {
+    fn a_connector_setting_with_a_flow_prefix_is_ignored_and_reported() {
         let mut notes = Notes::default();
         let config = BTreeMap::from([("eu->us.topics".to_owned(), ".*".to_owned())]);
         let connector = Connector::new("MirrorSource", config, &mut notes).unwrap();

@@ -1,5 +1,5 @@
-//! Finds the connectors in the JSON of Kafka Connect and in the resources of Strimzi. Must not read
-//! files.
+//! Finds the MirrorMaker 2 connectors in already parsed documents, for `truemirror init --from`:
+//! Kafka Connect's JSON, and Strimzi's `KafkaMirrorMaker2` and `KafkaConnector` resources.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Takes the connectors of a document of `file`, and notes all its other fields.
+    /// Extracts the connectors from a document of `file`, and adds a note for all its other fields.
     pub(super) fn add(
         &mut self,
         mut document: Value,
@@ -30,8 +30,8 @@ impl Found {
         Ok(())
     }
 
-    /// Looks at any depth, because connectors can stand in lists, and in the responses of Connect's
-    /// API. Both parsers limit the depth, and with it this recursion.
+    /// Searches at any depth, because connectors can be nested in lists and in responses of the
+    /// Connect API. Both parsers limit the depth, which bounds this recursion.
     fn take(&mut self, value: &mut Value, file: &Path, notes: &mut Notes) -> Result<(), String> {
         if let Some(class) = take_text(value, "/connector.class") {
             let config = take_config(value, "")?;

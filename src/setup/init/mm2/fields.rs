@@ -1,5 +1,6 @@
-//! Takes fields out of a JSON or YAML document, and gives each field that is left a note. Must not
-//! show values: they can be secrets.
+//! Helpers for importing MirrorMaker 2 from JSON or YAML. Each field that the import uses is
+//! *taken*, that is, removed from the document. Whatever is left gets a note for the operator, so
+//! that nothing is silently ignored. Notes never show values, which may be secrets.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +63,7 @@ fn text(value: &Value) -> Option<String> {
     }
 }
 
-/// Takes the text at this JSON pointer, and leaves null. Another value stays.
+/// Takes the text at this JSON pointer, and leaves null. A value that is not text stays.
 pub(super) fn take_text(value: &mut Value, pointer: &str) -> Option<String> {
     let field = value.pointer_mut(pointer)?;
     let text = text(field)?;
@@ -70,7 +71,7 @@ pub(super) fn take_text(value: &mut Value, pointer: &str) -> Option<String> {
     Some(text)
 }
 
-/// Takes the keys of Kafka in the object at this JSON pointer.
+/// Takes the Kafka settings from the object at this JSON pointer.
 pub(super) fn take_config(
     value: &mut Value,
     pointer: &str,
@@ -105,7 +106,7 @@ pub(super) fn list<'v>(value: &'v mut Value, pointer: &str) -> &'v mut [Value] {
     }
 }
 
-/// Notes all that nobody has taken of `value`. It is the field `name`, at `path` in its document.
+/// Adds notes for whatever is left in `value`, which is the field `name` at `path` in its document.
 pub(super) fn note_rest(value: &Value, name: &str, path: &str, notes: &mut Notes) {
     match value {
         Value::Null => {}

@@ -1,6 +1,6 @@
-//! The keys of an `mm2.properties`, and which of them the import has taken. A key counts as taken
-//! only when its value is asked for, and all others get a note, so none can be lost in silence.
-//! Must not put a value into a message: it can be a secret.
+//! The settings of an `mm2.properties` that is being imported, and which of them the import has
+//! used (*taken*). A setting counts as taken only once its value is requested. All others get a
+//! note, so none is silently dropped. Messages never include values, which may be secrets.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use truemirror_config::{Properties, resolved, split_list};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Usage {
     Unread,
-    /// Another key for the same setting has won.
+    /// Another key for the same setting takes precedence.
     Overridden,
     Taken,
 }
@@ -51,7 +51,8 @@ impl File {
         Self(entries.collect())
     }
 
-    /// For keys that were made of connectors. Their lines are not those of the operator's files.
+    /// For properties converted from connectors, whose line numbers match none of the operator's
+    /// files.
     pub(super) fn of_connectors(properties: &Properties, disputed: &BTreeSet<String>) -> Self {
         let mut file = Self::new(properties);
         for entry in file.0.values_mut() {
@@ -117,7 +118,7 @@ impl Entry {
         })
     }
 
-    /// Explains text that Java takes for a part of the value, although its writer did not mean it.
+    /// Detects a trailing comment or quotes, which Java treats as part of the value.
     pub(super) fn stray_text(&self) -> Option<&'static str> {
         let mut words = self.value().split_whitespace();
         if words.any(|word| word.starts_with('#') || word.starts_with("//")) {

@@ -1,5 +1,6 @@
-//! Translates the keys of one flow of MirrorMaker 2 into the settings of a mirror. A value that it
-//! takes must become a setting, a note or a refusal.
+//! Translates the settings of one MirrorMaker 2 replication flow (`source->target`) into those of a
+//! truemirror mirror. Every value that is read must end up as a setting, a note for the operator,
+//! or an error.
 
 use truemirror_config::NamePatterns;
 
@@ -19,7 +20,8 @@ const NEVER_COPIED: [&str; 2] = [
     "leader.replication.throttled.replicas",
 ];
 
-/// truemirror's own interval, which also applies to leaders. A longer one is not taken.
+/// truemirror's default refresh interval, which also applies to leaders. A longer one is not
+/// imported.
 const REFRESH_SECONDS: u32 = 30;
 
 /// `source->target`
@@ -29,7 +31,7 @@ pub(in crate::init) struct Flow {
     /// The patterns of `topics`, or why they cannot be used.
     pub(in crate::init) topics: Result<Vec<String>, String>,
     pub(in crate::init) settings: Settings,
-    /// The text in front of the names of MirrorMaker 2's copies; `None` if they keep their names.
+    /// The prefix that MirrorMaker 2 gives its replicated topics; `None` if they keep their names.
     pub(in crate::init) prefix: Option<String>,
 }
 
@@ -44,7 +46,7 @@ pub(super) struct FlowKeys<'f> {
 enum Naming {
     Same,
     Prefix(String),
-    /// By a Java class of the operator.
+    /// A custom `ReplicationPolicy` class.
     Unknown,
 }
 
@@ -53,7 +55,8 @@ impl<'f> FlowKeys<'f> {
         format!("{}->{}.{name}", self.source, self.target)
     }
 
-    /// Takes a setting by its name, or else by a former one. `source->target.name` wins over `name`.
+    /// Takes a setting by its name, or else by a deprecated one. `source->target.name` overrides
+    /// `name`.
     fn take(&self, names: &[&str]) -> Option<&'f Entry> {
         let keys = names
             .iter()
@@ -268,7 +271,7 @@ impl<'f> FlowKeys<'f> {
     }
 
     fn starts_at_end(&self, args: &InitArgs, notes: &mut Notes) -> Result<bool, String> {
-        // MirrorMaker 2 ignores this key without a flow or an alias in front.
+        // MirrorMaker 2 ignores this setting unless it is prefixed with a flow or an alias.
         const RESET: &str = "consumer.auto.offset.reset";
         let keys = [
             self.own_key(&format!("source.{RESET}")),

@@ -1,5 +1,6 @@
-//! Reads the files of `--from`, tells their forms apart, and makes the keys of one `mm2.properties`
-//! of them.
+//! Reads the MirrorMaker 2 files given to `truemirror init --from`, detects their format
+//! (`mm2.properties`, connector properties, JSON or Strimzi YAML), and normalizes them into the
+//! settings of a single `mm2.properties`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,7 +17,7 @@ use super::{json, yaml};
 use crate::init::arguments::InitArgs;
 use crate::init::notes::Notes;
 
-/// The most bytes that are read of a file of MirrorMaker 2.
+/// The maximum size of an imported file.
 const MAX_FILE_BYTES: usize = 1 << 20;
 
 const CLASS: &str = "connector.class";
@@ -37,7 +38,7 @@ enum Content {
     Documents(Vec<Value>),
 }
 
-/// The error begins with the file that has the fault.
+/// An error starts with the name of the file that caused it.
 pub(in crate::init) fn read(args: &InitArgs, notes: &mut Notes) -> Result<Input, String> {
     let mut found = Found::default();
     for path in &args.from {
@@ -107,7 +108,8 @@ fn parse(path: &Path, bytes: &[u8], notes: &mut Notes) -> Result<Content, String
         return Err("it is empty".to_owned());
     }
 
-    // Almost any text is valid as properties, so only their keys tell them from a damaged document.
+    // Almost any text parses as properties, so only the keys distinguish them from malformed JSON
+    // or YAML.
     let properties = Properties::parse(bytes);
     let has_key = |key: &str| {
         properties

@@ -1,4 +1,5 @@
-//! Parses JSON, and finds the keys that an object has twice. Must not know connectors.
+//! Parses the JSON files of a MirrorMaker 2 import. It warns about duplicate keys, which
+//! `serde_json` would silently overwrite, and explains common syntax errors.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +12,7 @@ use crate::init::notes::Notes;
 /// The depth at which serde_json gives up.
 const DEPTH_LIMIT: usize = 128;
 
-/// The documents that stand one behind the other in `text`.
+/// The documents in `text`, which may hold several in a row.
 pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Value>, String> {
     let refusal = |error| refusal(text, &error);
     for RepeatedKeys(keys) in documents(text).map_err(refusal)? {
@@ -32,7 +33,7 @@ fn documents<T: DeserializeOwned>(text: &str) -> serde_json::Result<Vec<T>> {
 }
 
 fn refusal(text: &str, error: &serde_json::Error) -> String {
-    // Skipping a value checks its syntax at any depth, and makes neither numbers nor characters.
+    // Skipping a value checks its syntax at any depth, without decoding numbers or characters.
     let is_valid = documents::<serde::de::IgnoredAny>(text).is_ok();
     let line = text.lines().nth(error.line().saturating_sub(1));
     let found = line.and_then(|line| line.as_bytes().get(error.column().saturating_sub(1)));
@@ -47,7 +48,7 @@ fn refusal(text: &str, error: &serde_json::Error) -> String {
     }
 }
 
-/// The keys that stand twice in an object, at any depth. A [`Value`] has lost them.
+/// The keys that occur twice in an object, at any depth. A [`Value`] no longer shows them.
 #[derive(Default)]
 struct RepeatedKeys(Vec<String>);
 

@@ -1,4 +1,5 @@
-//! Gives each key that the import has not taken a note. Must not show values: they can be secrets.
+//! Adds a note for each MirrorMaker 2 setting that the import has not used, so that the operator
+//! learns what truemirror ignores. Notes never show values, which may be secrets.
 
 use super::file::{File, Usage};
 use super::reasons::{OVERRIDDEN, reason};
@@ -53,7 +54,8 @@ pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {
     }
 }
 
-/// A line of a secret also reads as a key, if the line before it lacks its backslash.
+/// Guards against printing a secret: if a line continuation is missing, its next line parses as a
+/// key.
 pub(super) fn is_plausible_key(name: &str) -> bool {
     const WORDS: [&str; 8] = [
         "clusters",

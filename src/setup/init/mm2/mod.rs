@@ -1,5 +1,6 @@
-//! Translates the configuration of MirrorMaker 2 into mirrors. `input` makes the keys of one
-//! `mm2.properties` of all its forms, and this file chooses the flows.
+//! Imports a MirrorMaker 2 configuration for `truemirror init --from`. `input` normalizes all
+//! supported formats into the settings of one `mm2.properties`. This file chooses the replication
+//! flows to import, each of which becomes a mirror.
 
 pub(super) mod cluster;
 mod connector;
@@ -22,7 +23,7 @@ use self::left_out::{DAMAGED, MEND_LINE, Roles, is_plausible_key};
 use super::arguments::InitArgs;
 use super::notes::Notes;
 
-/// The most aliases of a file. Each two of them can have a flow.
+/// The maximum number of cluster aliases. Every ordered pair of them is checked for a flow.
 const MOST_CLUSTERS: usize = 500;
 
 /// The flows to one cluster.
@@ -33,8 +34,8 @@ pub(super) struct Import {
     pub(super) flows: Vec<Flow>,
 }
 
-/// Translates the enabled flows to one target, and notes each key that it does not take. The error
-/// says what to change.
+/// Translates the enabled flows to one target, and adds a note for each setting that it does not
+/// use. The error says what to change.
 pub(super) fn import(file: &File, args: &InitArgs, notes: &mut Notes) -> Result<Import, String> {
     let aliases = aliases(file)?;
     let enabled = enabled_flows(file, &aliases)?;
@@ -173,7 +174,7 @@ fn chosen_target<'f>(enabled: &[FlowKeys<'f>], args: &InitArgs) -> Result<&'f st
     }
 }
 
-/// Connectors may differ only in keys that the configuration does not get.
+/// Connectors may differ only in settings that are not imported.
 fn refuse_disputed(file: &File) -> Result<(), String> {
     let taken = file.entries().filter(|entry| entry.usage() == Usage::Taken);
     let disputed = taken.filter(|entry| entry.is_disputed);
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_without_keys_has_the_defaults_of_mirrormaker() {
+    fn a_flow_without_settings_gets_the_defaults_of_mirrormaker() {
         let flow = flow("");
         assert_eq!(
             (&*flow.source.name(), flow.prefix.as_deref()),
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_the_flow_win_over_keys_for_all_flows() {
+    fn flow_specific_settings_override_global_ones() {
         let flow = flow(
             "topics=x;eu->us.topics=orders, \
              pay-.*;us->eu.topics=y;topics.blacklist=tmp;groups=g;groups.exclude=;replication.\
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_separator_excludes_no_topic_that_begins_like_the_target() {
+    fn an_empty_separator_does_not_exclude_topics_that_start_with_the_target_alias() {
         for (more, prefix) in [("", Some("eu")), ("source.cluster.alias=", None)] {
             let flow = flow(&format!("replication.policy.separator=;{more}"));
             assert_eq!(flow.prefix.as_deref(), prefix);
@@ -310,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_with_a_protocol_needs_the_file_later() {
+    fn the_imported_file_is_needed_later_only_if_it_sets_a_security_protocol() {
         for (more, wanted) in [
             ("us.security.protocol=SSL", false),
             ("security.protocol=SSL", true),
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn all_flows_to_one_target_are_taken_and_others_are_named() {
+    fn all_flows_to_the_target_are_imported_and_other_flows_are_reported() {
         let more = "clusters=eu,us,asia;asia->us.enabled=true;us->eu.enabled=true";
         let (import, notes) = imported(more, Some("us")).unwrap();
         let names: Vec<&str> = import
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_gives_no_mirror_is_refused_with_the_remedy() {
+    fn a_file_without_a_usable_flow_is_rejected_with_a_remedy() {
         for (more, target, wanted) in [
             (
                 "clusters=",

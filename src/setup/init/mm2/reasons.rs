@@ -1,5 +1,5 @@
-//! Says why truemirror does not take a key of MirrorMaker 2, and whether that matters. A key is
-//! harmless only if this file says so.
+//! Explains why truemirror does not import a MirrorMaker 2 setting, and whether that matters. Any
+//! setting that is not listed here as harmless produces a warning.
 
 use truemirror_config::is_security_key;
 
@@ -32,7 +32,7 @@ const fn harmless(text: &'static str) -> Reason {
     }
 }
 
-/// Words of keys, and the reason for a key that has one of them. The first match counts.
+/// Words that occur in keys, and the reason for a key that contains one. The first match wins.
 const REASONS: [(&[&str], Reason); 12] = [
     (
         &["transforms", "predicates", "interceptor.classes"],
@@ -131,7 +131,7 @@ pub(super) fn reason(name: &str, value: Option<&str>) -> Reason {
     }
 }
 
-/// True if the security table reads this key behind the alias of a cluster.
+/// True if this setting, after a cluster's alias, is one that truemirror's security section reads.
 pub(super) fn is_security_of_cluster(name: &str) -> bool {
     let of_client = CLIENTS.iter().find_map(|client| name.strip_prefix(client));
     is_security_key(of_client.unwrap_or(name))

@@ -1,5 +1,6 @@
-//! Reads the `spec` of Strimzi's `KafkaMirrorMaker2`, with `clusters` or with `target` and
-//! `source`. Must not ask Kubernetes.
+//! Imports the `spec` of a Strimzi `KafkaMirrorMaker2` resource, in either layout: with `clusters`,
+//! or with `target` and `source`. It does not contact Kubernetes, so referenced Secrets are only
+//! listed for the operator to export.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -84,7 +85,7 @@ const CONNECTORS: [(&str, Role); 2] = [
     ("checkpointConnector", Role::Groups),
 ];
 
-/// The security of a cluster.
+/// The TLS and authentication settings of a cluster.
 pub(in crate::init) struct Login {
     pub(in crate::init) alias: String,
     /// The file with the resource. The operator saves the secrets beside it.
@@ -111,7 +112,7 @@ pub(super) struct Resource {
     clusters: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// Takes the clusters and the mirrors out of `spec`, which stands in `file`.
+/// Extracts the clusters and the mirrors from `spec`, which was read from `file`.
 pub(super) fn take(spec: &mut Value, file: &Path, notes: &mut Notes) -> Result<Resource, String> {
     let mut resource = Resource::default();
     for cluster in list(spec, "/clusters") {
@@ -249,7 +250,7 @@ fn take_login(cluster: &mut Value, alias: &str, file: &Path, notes: &mut Notes) 
         }
     };
 
-    // The key verify_hostname implies TLS, so that no password goes out in a first try without TLS.
+    // `verify_hostname` implies TLS, so that no password is sent in a first attempt without TLS.
     let verify_hostname = cluster.get("tls").is_some().then(|| {
         let algorithm = take_text(cluster, "/config/ssl.endpoint.identification.algorithm");
         algorithm.is_none_or(|name| !name.is_empty()).to_string()

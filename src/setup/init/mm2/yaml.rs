@@ -1,5 +1,5 @@
-//! Parses YAML, and names the cause of a failure. Must not show the parser's whole message: it
-//! quotes lines, which can have secrets.
+//! Parses the YAML files of a MirrorMaker 2 import, and explains common errors. The parser's own
+//! message is never shown in full, because it quotes lines that may contain secrets.
 
 use serde_json::Value;
 use serde_saphyr::budget::BudgetBreach;
@@ -22,7 +22,8 @@ fn refusal(text: &str, error: &Error) -> String {
     let line = line.map_or("", |(_, line)| line);
     let place = format!("it is not valid YAML at line {number}");
 
-    // A web page leaves such a space. The parser takes it for text, and fails in a later line.
+    // Text copied from a web page can contain no-break spaces. The parser treats them as text, and
+    // fails on a later line.
     let odd_space = (1..=number).zip(text.lines()).find(|(_, line)| {
         line.contains(":\u{a0}") || line.trim_start_matches([' ', '-']).starts_with('\u{a0}')
     });

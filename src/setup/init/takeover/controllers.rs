@@ -1,5 +1,7 @@
-//! Finds the security settings of the controllers of one cluster, and refuses other servers. Must
-//! not change the cluster.
+//! The step of `truemirror init` that connects to a cluster's KRaft controllers, which truemirror
+//! needs in order to briefly join the cluster as a broker (a *takeover*). It detects their security
+//! settings, and rejects addresses of brokers or of another cluster. It changes nothing on the
+//! cluster.
 
 use std::time::Duration;
 
@@ -78,7 +80,7 @@ pub(super) async fn choose(
     }
 }
 
-/// At a terminal the operator has seen each reason.
+/// The outcome of connecting. In a terminal, the operator has already seen each reason.
 enum Contact {
     Made,
     Refused { reason: String },
@@ -115,8 +117,8 @@ async fn connect(
     }
 }
 
-/// Describes the first server that is no controller of the cluster. Some controllers may be down,
-/// but one must answer.
+/// Describes the first server that is not a controller of this cluster. Some controllers may be
+/// down, but at least one must respond.
 async fn find_stranger(
     cluster: &Detected,
     addresses: &[Address],

@@ -1,5 +1,6 @@
-//! Completes `[destination.takeover]` for one cluster, if the operator names its controllers. Must
-//! not register a broker.
+//! The step of `truemirror init` that completes `[destination.takeover]` for one cluster, if the
+//! operator names its controllers. In a takeover, truemirror briefly joins the cluster as a broker
+//! to skip offsets or truncate a log. No broker is registered here.
 
 mod controllers;
 mod port;

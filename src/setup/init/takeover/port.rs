@@ -1,5 +1,6 @@
-//! Completes the address, the certificate and the login of the port at which brokers reach
-//! truemirror. Must not open the port: it can be that of another host.
+//! During a takeover, truemirror acts as a broker, so the real brokers must be able to connect to
+//! it. This step of `truemirror init` collects and tests the address, certificate and inter-broker
+//! credentials of that port. It does not bind the port, which may be on another host.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ enum Fault {
     Likely(String),
 }
 
-/// Without a terminal: refuses keys that lack something, and names the arguments to add.
+/// Without a terminal: rejects incomplete settings, and names the arguments to add.
 pub(super) async fn require(
     cluster: &Detected,
     keys: TakeoverKeys,
@@ -81,7 +82,7 @@ pub(super) async fn require(
     Ok(keys)
 }
 
-/// Asks for the missing keys. `None` if the operator gives up the takeovers.
+/// Prompts for the missing settings. `None` if the operator decides against takeovers.
 pub(super) async fn ask(
     cluster: &Detected,
     mut keys: TakeoverKeys,
@@ -149,7 +150,7 @@ pub(super) async fn ask(
     Ok(Some(keys))
 }
 
-/// Refuses a password of the brokers that cannot be read.
+/// Fails if the inter-broker password cannot be read.
 fn read_password(table: &Takeover) -> Result<(), InitError> {
     if let Some(login) = &table.sasl {
         read_secret(&login.password)
@@ -165,7 +166,7 @@ const fn known_security(cluster: &Detected, keys: &TakeoverKeys) -> Option<Broke
     }
 }
 
-/// `None` if truemirror cannot check the logins of the brokers.
+/// `None` if the brokers use an inter-broker SASL mechanism that truemirror does not support.
 fn choose_security(
     cluster: &Detected,
     keys: &TakeoverKeys,
@@ -221,7 +222,7 @@ fn port_keys(answer: &str) -> Result<Option<Keys>, String> {
     Ok(Some(keys))
 }
 
-/// Finds the faults that would otherwise show only in the first takeover.
+/// Finds problems that would otherwise surface only in the first takeover.
 async fn test(cluster: &Detected, table: &Takeover) -> Result<(), Fault> {
     let name = &cluster.name;
     let address = &table.advertised;
@@ -229,7 +230,7 @@ async fn test(cluster: &Detected, table: &Takeover) -> Result<(), Fault> {
         let server = TlsServer::new("port for brokers", tls, Arc::new(|_| {}));
         let server = server.map_err(|error| Fault::Certain(error.to_string()))?;
 
-        // The brokers usually trust the authority of their own certificates.
+        // The brokers usually trust the CA of their own certificates.
         let trust = cluster
             .keys
             .security("")
@@ -252,7 +253,8 @@ async fn test(cluster: &Detected, table: &Takeover) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Runs a handshake in memory. Only the client's verdict counts: it has no certificate of a broker.
+/// Runs a TLS handshake in memory. Only the client's result counts, because it has no broker
+/// certificate for the server to verify.
 async fn handshake_fault(
     server: &TlsServer,
     trust: &ClientTls,
