@@ -1,4 +1,4 @@
-//! Where a server listens. Must not resolve names.
+//! The `host:port` address of a broker or another server. Host names are not resolved here.
 
 use std::fmt;
 use std::str::FromStr;
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_host_and_port() {
+    fn parses_host_and_port_and_rejects_malformed_addresses() {
         let good = [
             ("a:1", "a", 1, "a:1"),
             ("[::1]:9092", "::1", 9092, "[::1]:9092"),

@@ -1,5 +1,5 @@
-//! Compares the broker settings that clients notice, and that no topic config overrides. Must not
-//! read them.
+//! Finds broker settings that are stricter on the destination than on the source, and could
+//! therefore break clients after they move. It covers only settings that no topic config overrides.
 
 use crate::side::BySide;
 use crate::topics::desired::{Values, items};
@@ -93,7 +93,7 @@ impl Stricter {
     }
 }
 
-/// A line for each setting that is stricter on the destination. `names` are those of the clusters.
+/// One message for each setting that is stricter on the destination. `names` are the cluster names.
 pub fn stricter_settings(configs: BySide<&Values>, names: BySide<&str>) -> Vec<String> {
     let lines = SETTINGS.iter().filter_map(|setting| {
         let Setting { key, effect, .. } = *setting;
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stricter_value_on_the_destination_is_named() {
+    fn only_a_stricter_value_on_the_destination_is_reported() {
         for (key, lenient, strict) in [
             ("transaction.max.timeout.ms", "3600000", "900000"),
             ("offsets.retention.minutes", "129600", "10080"),

@@ -1,6 +1,8 @@
-//! ACLs, quotas and configs of groups have no prefix, so several mirrors of one destination can
-//! want the same one. Each mirror records what it wants: its claims. These functions fit the
-//! changes of one mirror to the claims of the others. Must not read the state topic.
+//! Keeps mirrors that write to the same destination cluster from undoing each other's changes.
+//!
+//! Unlike topics, ACLs, quotas and group configs get no per-mirror prefix, so several mirrors can
+//! need the same one. Each mirror records those it needs in the state topic: its *claims*. These
+//! functions adjust one mirror's changes to the claims of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +14,10 @@ use crate::topics::desired::{ConfigChange, Values};
 /// The ACLs that the other mirrors have recorded.
 #[derive(Clone, Debug, Default)]
 pub struct AclClaims {
-    /// These mirrors remove an ACL when their source revokes it.
+    /// Claimed by running mirrors, which remove an ACL when their source revokes it.
     pub following: BTreeSet<AclRule>,
-    /// All topics of these mirrors are stopped. Their ACLs stay for their clients.
+    /// Claimed by mirrors that have stopped all topics. Their clients have moved, and need the
+    /// ACLs.
     pub failed_over: BTreeSet<AclRule>,
 }
 
@@ -23,8 +26,8 @@ impl AclClaims {
         self.following.contains(rule) || self.failed_over.contains(rule)
     }
 
-    /// Adjusts the records of the `existing` ACLs, which the mirror wants and the destination has
-    /// already.
+    /// Decides which of the `existing` ACLs this mirror claims too, and which claims it drops.
+    /// These are ACLs that the mirror needs and the destination already has.
     pub fn join<'r>(
         &self,
         existing: impl IntoIterator<Item = &'r AclRule>,
@@ -33,8 +36,8 @@ impl AclClaims {
     ) {
         for rule in existing {
             if self.failed_over.contains(rule) {
-                // The ACL must also outlast the deletion of that mirror and its records. No mirror
-                // removes an ACL without a record.
+                // The ACL must survive even if the failed-over mirror is deleted along with its
+                // claims. No mirror removes an ACL that it has not claimed.
                 if owned.contains(rule) {
                     changes.forget.insert(rule.clone());
                 }
@@ -49,7 +52,7 @@ impl AclClaims {
 #[derive(Clone, Debug, Default)]
 pub struct GroupConfigClaims {
     pub all: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// The keys of the mirrors that copy now and whose names sort before ours. Their values win.
+    /// The keys claimed by running mirrors whose names sort before ours. Their values win.
     pub preferred: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
@@ -74,7 +77,8 @@ impl GroupConfigClaims {
     }
 }
 
-/// The quotas that a mirror claims, by the name of their note: the entity and the key.
+/// The quotas that a mirror claims. Each is stored in the state topic under a name made of its
+/// entity and its key.
 pub type QuotaNotes = BTreeMap<Arc<str>, QuotaValue>;
 
 fn note_name(entity: &QuotaEntity, key: &str) -> Arc<str> {
@@ -92,8 +96,8 @@ pub fn quota_notes(source: &Quotas) -> QuotaNotes {
     notes
 }
 
-/// Raises each quota of the `source` to the highest value that one of the `others` claims. So all
-/// mirrors set the same value, and no client gets less than at its own cluster.
+/// Raises each quota of the `source` to the highest value that one of the `others` claims. All
+/// mirrors then set the same value, and no client gets less than on its original cluster.
 pub fn with_highest_quotas(mut source: Quotas, others: &[QuotaNotes]) -> Quotas {
     for (entity, values) in &mut source {
         for (key, value) in values {
@@ -116,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_shares_the_acls_of_running_mirrors_and_leaves_those_of_a_failover() {
+    fn a_mirror_claims_acls_of_running_mirrors_but_not_of_failed_over_ones() {
         let claims = AclClaims {
             following: rules(&["new", "shared", "switched"]),
             failed_over: rules(&["switched", "switched-earlier"]),
@@ -135,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn no_mirror_undoes_a_group_config_of_another() {
+    fn a_mirror_does_not_undo_a_group_config_set_by_another_mirror() {
         let of_group =
             |keys: &[&str]| [("g".into(), keys.iter().map(|key| (*key).into()).collect())].into();
         let claims = GroupConfigClaims {
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn two_mirrors_set_the_same_quota() {
+    fn two_mirrors_with_different_quotas_both_set_the_higher_one() {
         let quotas = |user: &str, value| {
             let entity = QuotaEntity([("user".into(), Some(user.into()))].into());
             Quotas::from([(

@@ -1,4 +1,4 @@
-//! Prints an error and its causes in one line. Must not handle errors.
+//! Formats an error and its causes on one line.
 
 use std::fmt;
 

@@ -1,30 +1,32 @@
-//! The one gate for everything that can destroy records. Must not read a log.
+//! The single safety check, or *gate*, that every action that can destroy records must pass:
+//! repairing a diverged topic, deleting old records, lowering `retention.bytes`, or deleting a
+//! topic. The caller supplies the facts.
 //!
-//! The gate does not trust the direction of a topic. It asks only which records an act would remove
-//! that the other cluster does not have, and then lets the act pass, has these records rescued
-//! first, or keeps them. A number that is unknown counts as records.
+//! The gate does not rely on which cluster is active. It asks only which records an action would
+//! remove that the other cluster does not have. It then allows the action, requires those records
+//! to be saved in a rescue topic first, or blocks it. An unknown count is treated as nonzero.
 //!
-//! Three kinds of records may go without a rescue: those below a log start that the active cluster
-//! has advanced while it was active, those of a deleted topic once `keep_deleted` has passed, and
-//! those that `rescue = false` gives up.
+//! Three kinds of records may be removed without a rescue: those below a log start offset that the
+//! active cluster advanced while it was active, those of a deleted topic once `keep_deleted` has
+//! passed, and those that `rescue = false` gives up.
 
 use std::ops::Range;
 
-/// The proof that an act has passed the gate. Only this file can make it.
+/// Proof that an action has passed the gate. Only this file can create it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clearance(());
 
-/// An act that can destroy records, with the facts about these records.
+/// An action that can destroy records, with the facts about those records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destruction {
     /// A repair deletes or truncates a topic.
     Repair {
-        /// The records that only this cluster has, and that no permit covers.
+        /// The records that only this cluster has, and whose removal nobody has approved.
         unpermitted_records: u64,
         /// `mirror.policy.rescue`
         rescues: bool,
     },
-    /// A copy follows the log start of its source.
+    /// A mirrored partition follows the log start offset of its source.
     LogStart {
         source_start: i64,
         /// See [`kept_below`].
@@ -67,7 +69,7 @@ pub enum Passage {
     Closed,
 }
 
-/// An act that waits for its rescue.
+/// An action that may proceed once its records have been rescued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RescueDue(());
 
@@ -115,7 +117,7 @@ impl Destruction {
         }
     }
 
-    /// The clearance for an act that can have no rescue; `None` if the records must stay.
+    /// The clearance for an action that cannot rescue records first; `None` if they must be kept.
     pub const fn clearance(self) -> Option<Clearance> {
         match self.passage() {
             Passage::Open(clearance) => Some(clearance),
@@ -124,9 +126,9 @@ impl Destruction {
     }
 }
 
-/// The offset below which only a `copy` has records, because its source started at `active_from`
-/// when it became the active cluster. The source lost these records as a standby, so neither its
-/// applications nor its retention have given them up. 0 if the copy has no such record.
+/// The offset below which only `copy` has records, because its source started at `active_from` when
+/// it became the active cluster. The source lost these records while it was the standby, so neither
+/// its applications nor its retention meant to delete them. 0 if there are none.
 pub fn kept_below(active_from: i64, copy: Range<i64>) -> i64 {
     if copy.start < active_from && !copy.is_empty() {
         active_from
@@ -140,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repair_removes_only_permitted_records_and_rescues_them_first() {
+    fn a_repair_removes_only_approved_records_and_rescues_them_first() {
         let passage = |unpermitted_records, rescues| {
             Destruction::Repair {
                 unpermitted_records,
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_follows_only_a_log_start_that_the_active_cluster_has_advanced() {
+    fn the_log_start_offset_follows_only_advances_made_by_the_active_cluster() {
         let cases = [
             ("both started alike", 40, 40..120, 50, true),
             (
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trim_removes_no_offset_that_a_client_may_have_written() {
+    fn deleting_old_records_never_covers_offsets_a_client_may_have_written() {
         for (new_start, is_cleared) in [(19, true), (20, true), (21, false)] {
             let trim = Destruction::Trim {
                 new_start,
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn no_deletion_is_advised_for_own_records_or_for_an_unknown_number() {
+    fn deleting_a_topic_is_not_advised_if_it_may_have_unique_records() {
         for (own_records, is_advised) in [(Some(0), true), (Some(27), false), (None, false)] {
             let advice = Destruction::AdvisedDeletion { own_records };
             assert_eq!(advice.clearance().is_some(), is_advised, "{own_records:?}");

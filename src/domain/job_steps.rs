@@ -1,5 +1,9 @@
-//! The changes that one round of a job makes at the destination. The job applies them, and `plan`
-//! prints them. Must not read a cluster, nor remember an earlier round.
+//! Computes the changes that one round of the ACL, quota or group config sync makes on the
+//! destination. The sync jobs apply them and `truemirror plan` prints them, so the two always
+//! agree.
+//!
+//! Several mirrors can write to one destination. *Claims* are the ACLs, quotas and configs that the
+//! other mirrors need.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,15 +23,16 @@ pub struct AclFacts<'f> {
     pub acls: &'f BySide<BTreeSet<AclRule>>,
     /// The ACLs that the state topic lists as the mirror's.
     pub recorded: BTreeSet<AclRule>,
-    /// The ACLs that the source has copied from the destination. They do not go back.
+    /// The ACLs that were mirrored from the destination to the source. They are not mirrored back.
     pub returning: BTreeSet<AclRule>,
     pub claims: &'f AclClaims,
-    /// Set if the mirror takes turns with its pair.
+    /// Set if the mirror is part of a pair.
     pub paired: Option<PairedAcls>,
-    /// By the records of this mirror alone. A pair has them from its plan.
+    /// Based on this mirror's state records alone. A pair gets them from its plan.
     pub active_topics: ActiveTopics,
     pub state_topic: &'f str,
-    /// The principal of truemirror's login at the source, unless only the brokers know it.
+    /// The principal that truemirror authenticates as on the source, unless only the brokers know
+    /// it.
     pub source_principal: Option<&'f str>,
 }
 
@@ -39,7 +44,7 @@ pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -
         destination,
     } = facts.acls;
 
-    // The ACLs that test for a superuser are no copies, and their own job removes them.
+    // The ACLs that test for a superuser were not mirrored, and their own job removes them.
     let mut owned = facts.recorded;
     owned.retain(|rule| !is_probe(rule));
 
@@ -123,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_grants_of_truemirror_are_not_copied() {
+    fn acls_for_truemirror_itself_are_not_mirrored() {
         let source = "tm Describe g:*, east Write states, east Read g:*, shop Read orders";
         let created = changes("User:tm", source, "", "").create;
         assert_eq!(created, rules("shop Read orders"));
@@ -134,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_that_an_older_version_copied_stays_but_is_not_created_again() {
+    fn a_truemirror_acl_mirrored_by_an_older_version_is_kept_but_not_recreated() {
         let grant = "tm Describe g:*";
         assert!(changes("User:tm", grant, grant, grant).is_empty());
 

@@ -1,4 +1,8 @@
-//! Decisions as functions of values. Must not know sockets, tasks, clocks, randomness or globals.
+//! truemirror's decision logic as pure functions, with their value types: how to append and fill
+//! offsets, sync configs, ACLs and consumer offsets, and switch, fail over and fail back.
+//!
+//! The crate uses no sockets, tasks, clocks, randomness or globals. Callers pass in facts and the
+//! time, and carry out the results.
 
 pub mod access;
 pub mod address;

@@ -1,4 +1,4 @@
-//! Lists of names in messages. Must not quote a name.
+//! Shortens long lists of names for messages, as in "a, b and 3 more".
 
 /// The first `most` names, and the number of the other names.
 pub fn abridged(names: &[impl AsRef<str>], most: usize) -> String {

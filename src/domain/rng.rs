@@ -1,4 +1,4 @@
-//! Random numbers for the models of decisions. Must not be used outside of tests.
+//! A seeded random number generator for this crate's model tests. It is compiled only for tests.
 
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
 

@@ -1,5 +1,6 @@
-//! A fact about a cluster that is known, absent, or unknown with its cause. Must not have a
-//! default: a forecast must count an unknown topic, and a removal must refuse it.
+//! The result of reading a fact from a cluster: present, known to be absent, or unknown, with the
+//! cause. There is deliberately no default, because callers must treat "unknown" differently: a
+//! loss estimate has to count such a topic, and a removal has to reject it.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub enum Unread {
     NotAsked,
     #[error("{0}")]
     Unreachable(String),
-    /// A broker is running, but authentication, TLS, an ACL or a quota is in the way.
+    /// A broker is running, but authentication, TLS, an ACL or a quota blocks the request.
     #[error("{0}")]
     Blocked(String),
     /// Only a part of the fact has arrived.

@@ -1,6 +1,9 @@
-//! Decides whether a mirror has a selected topic, may begin with it, or must leave it to others.
-//! The daemon and every command get their answer from [`TopicClaims::standing`]. Must not select a
-//! topic, nor decide the direction of a pair.
+//! Decides whether a mirror may replicate a topic that it selects, given the other mirrors that
+//! use, or have used, the same topic name on the destination. The daemon and every command ask
+//! [`TopicClaims::standing`].
+//!
+//! A mirror has *stopped* a topic if a switch or failover has made it writable, so clients may be
+//! using it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use crate::state_topic::values::{StoppedTopicValue, TopicValue};
 use crate::topics::desired::{belongs_to_its_owner, refused_for};
 use crate::types::TopicId;
 
-/// How far the record of one mirror has come with a topic.
+/// One mirror's state for a topic, according to its state record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tenure {
     /// The topic is mirrored or paused.
@@ -33,7 +36,7 @@ impl Tenure {
     }
 }
 
-/// Who has or had one topic name on the destination.
+/// The mirrors that use, or have used, one topic name on the destination.
 #[derive(Clone, Debug)]
 pub struct TopicClaims {
     pub mirror: Arc<str>,
@@ -52,7 +55,7 @@ pub struct TopicClaims {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// No mirror has the topic, so this one may begin with it.
+    /// No mirror has the topic, so this one may start it.
     New,
     /// This mirror has a record of the topic.
     Recorded,
@@ -136,8 +139,8 @@ impl TopicClaims {
         others.find_map(|(name, tenure)| (*tenure != Tenure::Stopped).then_some(name))
     }
 
-    /// The mirror whose stop has left the destination's topic to its clients. If a repair could
-    /// remove their records, this also holds after that mirror was deleted.
+    /// The mirror that stopped the destination topic, so that clients may now write to it. If a
+    /// repair could remove their records, this applies even after that mirror was deleted.
     pub fn left_to_clients_by(&self) -> Option<Arc<str>> {
         if self.copy == Seen::Absent {
             return None;
@@ -148,7 +151,7 @@ impl TopicClaims {
             .or_else(|| self.stopped_by_deleted().filter(|_| may_remove_records))
     }
 
-    /// Another mirror that has stopped the topic, unless this mirror has begun with it.
+    /// Another mirror that has stopped the topic, unless this mirror has already started it.
     pub fn stopped_by(&self) -> Option<Arc<str>> {
         let mut others = self.others.iter();
         let (name, _) = others.find(|(_, tenure)| **tenure != Tenure::Mirrored)?;
@@ -215,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stop_of_a_deleted_mirror_protects_a_topic_that_could_lose_records() {
+    fn a_topic_stopped_by_a_deleted_mirror_is_protected_from_repair() {
         let protected = || Refused(StoppedBy("old".into()));
         let cases = [
             (Seen::Is(COPY), Some(OnDivergence::Truncate), protected()),
@@ -241,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_also_halts_a_recorded_topic() {
+    fn a_mirror_loop_also_blocks_a_topic_that_is_already_mirrored() {
         let claims = TopicClaims {
             own: Some(Mirrored),
             reverse_mirror: Some("back".into()),

@@ -1,4 +1,5 @@
-//! The status of a running process, as plain values. Must not know the output formats.
+//! The status of a running truemirror process, its mirrors and their partitions, as plain values.
+//! Other crates format it for the CLI, the HTTP API and the status page.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,20 +62,20 @@ pub struct RecordedMirror {
     pub deleting: bool,
     /// The desired states of its topics.
     pub topics: BTreeMap<Arc<str>, DesiredState>,
-    /// Topics that have other configs or writers than they will have at STOPPED.
+    /// Topics that still have truemirror's config overrides or write fence, until they are STOPPED.
     pub held: Vec<HeldTopic>,
-    /// Stopped topics whose source has got records since the stop.
+    /// Stopped topics whose source has received records since the stop.
     pub late_writes: BTreeMap<Arc<str>, LateWrites>,
 }
 
-/// A topic that its mirror holds.
+/// A mirrored topic that has truemirror's config overrides or write fence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeldTopic {
     /// The topic.
     pub topic: Arc<str>,
     /// The configs that it gets at STOPPED; without a value the broker's default.
     pub restored_configs: Vec<(Arc<str>, Option<Arc<str>>)>,
-    /// True while an ACL denies Write to everybody but super users.
+    /// True while an ACL denies Write to everyone but superusers.
     pub write_denied: bool,
 }
 
@@ -107,11 +108,11 @@ pub struct ClusterStatus {
     pub bootstrap_servers: Vec<String>,
     /// The cluster id, if known.
     pub cluster_id: Option<String>,
-    /// True while the cluster answers.
+    /// True while the cluster is reachable.
     pub reachable: bool,
-    /// Seconds since the cluster last answered; absent before the first response.
+    /// Seconds since the cluster last responded; absent before the first response.
     pub last_contact_seconds: Option<f64>,
-    /// The last error, until the cluster answers again.
+    /// The last error, until the cluster responds again.
     pub last_error: Option<String>,
 }
 
@@ -135,7 +136,7 @@ pub struct MirrorStatus {
     /// Records that consumer groups would have read again after a failover just before the last
     /// sync of their offsets, if this process syncs them.
     pub group_repeats: Option<i64>,
-    /// The estimated seconds of a stop of all topics while the source is silent.
+    /// The estimated seconds that stopping all topics takes if the source is unreachable.
     pub stop_estimate_seconds: Option<f64>,
     /// The running switch, in words.
     pub switch: Option<String>,
@@ -283,12 +284,12 @@ pub struct VerifiedStatus {
     pub seconds: f64,
 }
 
-/// After this silence, the source may have more records than truemirror knows.
+/// After this long without a response, the source may have more records than truemirror knows of.
 const SILENT_SECONDS: f64 = 3.0;
 
 impl PartitionStatus {
-    /// The lag in records, if known. While the source is silent, a lag of 0 counts as unknown, and
-    /// a larger lag is a minimum.
+    /// The lag in records, if known. While the source is unreachable, a lag of 0 counts as unknown,
+    /// and a larger lag is a minimum.
     pub fn known_lag(&self) -> Option<i64> {
         let is_silent = self
             .lag_seconds
@@ -341,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_behind_a_silent_source_is_not_known_to_be_nothing() {
+    fn a_lag_of_zero_is_unknown_while_the_source_is_unreachable() {
         for (records, seconds, known) in [
             (Some(0), Some(0.9), Some(0)),
             (Some(0), Some(3.1), None),

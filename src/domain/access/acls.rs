@@ -1,8 +1,9 @@
-//! ACLs as values, and the ACLs to create and remove at the destination. Must not know the filter
-//! of a configuration, nor send requests.
+//! Kafka ACLs as values, and the changes that bring the destination's ACLs in line with the
+//! source's. The caller selects the ACLs to mirror, and sends the requests.
 //!
-//! truemirror removes only ACLs that it created. The state topic records them: before the creation,
-//! only if the ACL does not exist yet, and until after the removal.
+//! truemirror removes only the ACLs that it created. It records each of them in the state topic
+//! before creating it, unless the ACL already exists, and deletes the record only after removing
+//! the ACL.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -60,8 +61,8 @@ macro_rules! kafka_enum {
 }
 
 kafka_enum! {
-    /// The kind of resource (`ResourceType`), without KIP-1279's `CLUSTER_MIRROR`: it is about
-    /// mirrors of another program.
+    /// The kind of resource (`ResourceType`). KIP-1279's `CLUSTER_MIRROR` is left out, because it
+    /// applies to the mirrors of another program.
     ResourceType {
         2 Topic "TOPIC",
         3 Group "GROUP",
@@ -168,7 +169,7 @@ impl fmt::Display for AclRule {
 pub struct AclChanges {
     /// ACLs to create.
     pub create: BTreeSet<AclRule>,
-    /// ACLs of `create` without a record yet: record them first.
+    /// The ACLs in `create` that the state topic does not list yet. Record them first.
     pub own: BTreeSet<AclRule>,
     /// Recorded ACLs to remove. Delete their records afterwards.
     pub remove: BTreeSet<AclRule>,
@@ -177,9 +178,9 @@ pub struct AclChanges {
 }
 
 impl AclChanges {
-    /// The changes that copy the source ACLs selected by `is_meant`: create missing ACLs, and
-    /// remove copied ACLs that the source no longer has. Existing ACLs of other programs stay, and
-    /// never become ours.
+    /// The changes that mirror the source ACLs selected by `is_meant`: create the missing ACLs, and
+    /// remove mirrored ACLs that the source no longer has. `owned` has the ACLs that truemirror
+    /// created. It never removes or adopts any other ACL.
     pub fn between(
         source: &BTreeSet<AclRule>,
         destination: &BTreeSet<AclRule>,
@@ -240,19 +241,19 @@ mod tests {
 
     #[test]
     fn missing_acls_are_created_and_only_ours_are_removed() {
-        // (source, destination, ours; create, own before, remove, forget); rules on X are not meant
-        // by the configuration.
+        // Columns: source, destination, owned; then create, own, remove, forget. The configuration
+        // does not select ACLs on X.
         for (source, destination, owned, create, own, remove, forget) in [
             ("", "", "", "", "", "", ""),
             ("ab", "", "", "ab", "ab", "", ""),
             ("ab", "a", "", "b", "b", "", ""),
             ("ab", "ab", "ab", "", "", "", ""),
-            // Another's, the same as the source's or not.
+            // Created by someone else, whether or not the source has the same ACL.
             ("a", "ab", "", "", "", "", ""),
             ("", "ab", "", "", "", "", ""),
             // Gone from the source.
             ("a", "abc", "ab", "", "", "b", ""),
-            // Written down, and not created or removed by another.
+            // Recorded, but either never created or removed by someone else.
             ("a", "", "a", "a", "", "", ""),
             ("", "", "a", "", "", "", "a"),
             ("X", "", "", "", "", "", ""),
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_differ_in_anything_are_others() {
+    fn acls_that_differ_in_any_field_are_distinct() {
         let one = rule("t");
         let others = [
             AclRule {
@@ -321,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_about_topics_by_name_beginning_or_all() {
+    fn an_acl_matches_topics_by_literal_name_prefix_or_wildcard() {
         use PatternType::{Literal, Prefixed};
         for (name, pattern_type, about) in [
             ("pay", Literal, false),
@@ -346,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_names_are_kafkas() {
+    fn enum_codes_and_names_match_those_of_kafka() {
         fn both_ways<T: Copy + PartialEq + fmt::Debug>(
             all: &[T],
             number: impl Fn(T) -> i8,
@@ -378,12 +379,12 @@ mod tests {
         );
     }
 
-    /// The events between rounds: changes by an admin, and crashes.
+    /// What can happen between sync rounds: changes by an admin, and crashes.
     #[derive(Clone, Debug)]
     enum Event {
         Source(char),
         Admin(char),
-        /// A round that ends after this number of steps.
+        /// A sync round that crashes after this number of steps.
         Round(usize),
         Filter(String),
     }
@@ -409,7 +410,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rounds_converge_and_leave_foreign_acls_alone(steps in prop::collection::vec(step(), 0..40)) {
+        fn sync_rounds_converge_and_keep_acls_created_by_others(steps in prop::collection::vec(step(), 0..40)) {
             let mut source = BTreeSet::new();
             let mut destination = BTreeSet::new();
             let mut owned = BTreeSet::new();

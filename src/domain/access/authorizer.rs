@@ -1,4 +1,5 @@
-//! Decides a request as Kafka's `StandardAuthorizer` does. Must not know why anybody asks.
+//! Evaluates ACLs the way Kafka's `StandardAuthorizer` does, so that truemirror can predict whether
+//! a cluster would allow an operation without trying it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,19 +7,20 @@ use std::sync::Arc;
 use super::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use super::hosts::{Hosts, Origin};
 
-/// The principal of all users. In a question it stands for a user that no ACL names.
+/// The wildcard principal. When evaluating a request, it stands for a user that no ACL names.
 pub const EVERYBODY: &str = "User:*";
 
 /// The literal name that matches all resources of a type.
 pub const ALL_NAMES: &str = "*";
 
-/// A prefix with this ending stands for all names with that prefix which no longer pattern matches.
+/// A prefix followed by this character stands for all names with that prefix that match no longer
+/// pattern.
 pub(crate) const ANY_ENDING: char = '\0';
 
 /// The name of the only resource of the type CLUSTER.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// The answer to a request. The worst comes first.
+/// The outcome of authorizing a request, ordered from worst to best.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Decision {
     Denied,
@@ -28,12 +30,12 @@ pub enum Decision {
     Allowed,
 }
 
-/// The settings of the brokers that take part in a decision. By default they are unknown.
+/// The broker settings that affect authorization. By default they are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The decision about a resource without any ACL: `allow.everyone.if.no.acl.found`.
     pub without_acl: Decision,
-    /// `super.users`. If it is hidden, each decision is that for an ordinary user.
+    /// `super.users`. If the brokers hide it, nobody is treated as a superuser.
     pub super_users: Option<BTreeSet<Arc<str>>>,
 }
 
@@ -153,7 +155,7 @@ fn rules(by_principal: &ByPrincipal) -> impl Iterator<Item = &AclRule> {
     by_principal.values().flatten().map(|entry| &entry.rule)
 }
 
-/// Everything by which a cluster decides.
+/// The ACLs and broker settings with which a cluster authorizes requests.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     pub acls: Acls,
@@ -193,12 +195,12 @@ impl Authorizer {
     }
 }
 
-/// The rights of one principal on one resource.
+/// The permissions of one principal on one resource.
 #[derive(Debug)]
 pub struct Rights<'a> {
     /// The ACLs of the resource for this principal, and for all users.
     pub entries: Vec<&'a Entry>,
-    /// The resource has an ACL, for whichever principal.
+    /// The resource has at least one ACL, for any principal.
     pub is_guarded: bool,
     is_super_user: bool,
     without_acl: Decision,
@@ -246,8 +248,8 @@ pub fn denies(rule: &AclRule, operation: Operation) -> bool {
     rule.permission == Permission::Deny && [operation, Operation::All].contains(&rule.operation)
 }
 
-/// ACLs from a text for tests: `user operation name [host]`, with commas between them. `!` in front
-/// of the user denies. `g:` begins a group, `x:` a transactional id, and `+` ends a prefix.
+/// Parses ACLs for tests from a comma-separated list of `user operation name [host]`. `!` before
+/// the user denies. `g:` marks a group, `x:` a transactional ID, and a trailing `+` a prefix.
 #[cfg(any(test, feature = "testing"))]
 pub fn example_rules(text: &str) -> Vec<AclRule> {
     let rule = |text: &str| {
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_needs_an_allowance_and_no_denial() {
+    fn a_request_needs_an_allow_acl_and_no_deny_acl() {
         for (acls, operation, expected) in [
             ("a read orders", "read", Allowed),
             ("a read orders", "write", Denied),
@@ -314,7 +316,7 @@ mod tests {
             ("a read orders 10.0.0.2", "read", Denied),
             ("a read orders, !a all orders 10.0.0.2", "read", Allowed),
             ("a read orders, !a all orders 10.0.0.0/8", "read", Denied),
-            // Any ACL of a resource closes it, and only a resource without ACLs has the default.
+            // The default applies only to a resource that has no ACL at all.
             ("!b write orders", "read", Denied),
             ("a read ord, a read *+, a read g:orders", "read", Unknown),
         ] {

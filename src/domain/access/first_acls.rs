@@ -1,5 +1,5 @@
-//! Finds the ACLs that could lock clients out of a cluster. Must not ask whether the cluster is
-//! open.
+//! Finds the ACLs that could lock clients out of a cluster if they were mirrored to it. The caller
+//! checks whether the cluster allows access by default.
 //!
 //! With `allow.everyone.if.no.acl.found=true`, everybody may use a resource until it has an ACL.
 //! Its first ACL ends that for all principals, even if the ACL only allows something.
@@ -35,7 +35,7 @@ mod tests {
     use crate::access::authorizer::example_rules;
 
     #[test]
-    fn an_acl_is_the_first_if_it_covers_a_resource_without_one() {
+    fn an_acl_is_the_first_if_it_covers_a_resource_that_has_no_acl() {
         for (existing, new, is_first) in [
             ("", "shop Read orders", true),
             ("", "!shop Write orders", true),

@@ -17,7 +17,7 @@ pub enum Hosts {
     Nobody,
 }
 
-/// The place from which a client connects.
+/// The address from which a client connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// An address that only the host `*` matches.
@@ -51,8 +51,9 @@ impl Hosts {
         }
     }
 
-    /// The addresses at which the result of [`Self::contains`] changes. The borders of some ACLs,
-    /// together with [`Origin::Elsewhere`], stand for all clients that these ACLs tell apart.
+    /// The addresses at which the result of [`Self::contains`] changes. To cover every client that
+    /// a set of ACLs can distinguish, it is enough to test these boundaries and
+    /// [`Origin::Elsewhere`].
     pub fn borders(self) -> impl Iterator<Item = Origin> {
         let borders = match self {
             Self::All | Self::Nobody => [None, None],
@@ -92,7 +93,7 @@ fn successor(address: IpAddr) -> Option<IpAddr> {
     })
 }
 
-/// The text of Java's `InetAddress.getHostAddress`, which does not abridge zeros.
+/// Formats an address like Java's `InetAddress.getHostAddress`, which does not compress zeros.
 fn java_text(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string(),
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_matches_by_its_text_or_as_a_network() {
+    fn an_acl_host_matches_by_exact_text_or_cidr_range() {
         for (host, address, expected) in [
             ("*", "10.0.0.1", true),
             ("10.0.0.1", "10.0.0.1", true),

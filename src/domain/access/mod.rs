@@ -1,4 +1,5 @@
-//! ACLs and client quotas. Must not send requests.
+//! Kafka ACLs and client quotas as values: how brokers evaluate ACLs, and which changes bring the
+//! destination in line with the source. Nothing here sends requests.
 
 pub mod acls;
 pub mod authorizer;

@@ -1,4 +1,6 @@
-//! Tells truemirror's principals from those of applications. Must not decide what follows from it.
+//! Identifies truemirror's own principals in a cluster's ACLs, so that callers can treat them
+//! differently from those of applications. They are recognized by their access to truemirror's
+//! internal state topic.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +10,7 @@ use super::authorizer::{EVERYBODY, allows};
 /// Every client without authentication has this principal, so its ACLs are not truemirror's.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// The principals that an ACL allows an operation on the state topic by its exact name.
+/// The principals that are allowed `operation` by an ACL that names the state topic exactly.
 pub(crate) fn state_topic_users<'r>(
     rules: impl IntoIterator<Item = &'r AclRule>,
     state_topic: &str,
@@ -23,8 +25,8 @@ pub(crate) fn state_topic_users<'r>(
         .collect()
 }
 
-/// The principals whose ACLs on a cluster are truemirror's own grants: that of its `login`, and
-/// those that may write the state topic, such as the principal of the other site.
+/// The principals that belong to truemirror on a cluster: the one it authenticates as (`login`),
+/// and those that may write to the state topic, such as truemirror at the other site.
 pub fn own_principals<'r>(
     rules: &'r BTreeSet<AclRule>,
     state_topic: &str,

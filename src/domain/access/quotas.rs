@@ -1,4 +1,5 @@
-//! Compares the client quotas of both clusters. Must not read or set quotas.
+//! Compares the client quotas of the source and the destination, and lists the values to set on the
+//! destination. The caller reads and sets them.
 
 use std::collections::BTreeMap;
 use std::fmt;

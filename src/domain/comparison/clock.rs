@@ -1,7 +1,11 @@
-//! Tells temporary differences from persistent ones. Must not read a clock itself.
+//! Separates temporary differences between the source and the destination from persistent ones.
 //!
-//! An offset under load is always behind its source. Such a difference passes whenever the offset
-//! reaches the value that the source had when the difference was first seen.
+//! The process that coordinates a mirror compares the clusters periodically. A difference that
+//! outlasts its grace period is saved in a *note*, a record in the state topic that other processes
+//! read. The caller supplies the time.
+//!
+//! Under load, a mirrored offset always lags its source. Its grace period therefore restarts
+//! whenever it reaches the value that the source had when the period began.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,20 +15,20 @@ use crate::state_topic::differences::{
     Area, DifferenceKind, NOTED_OF_KIND, NotedDifference, NotedDifferences, Subject,
 };
 
-/// The grace period of a difference that waits for no round of a job.
+/// The grace period of a difference that does not have to wait for a periodic sync job.
 const SHORT_GRACE: Duration = Duration::from_secs(20);
 
 /// Kafka's default of `transaction.max.timeout.ms`. A shorter transaction ends when its producer
 /// stops.
 const LONGEST_TRANSACTION: Duration = Duration::from_secs(15 * 60);
 
-/// The most characters of a stored detail.
+/// The maximum number of characters in a stored detail.
 const DETAIL_LENGTH: usize = 1_000;
 
-/// The time of one look at the clusters.
+/// The time of one comparison of the clusters.
 #[derive(Clone, Copy, Debug)]
 pub struct LookTime {
-    /// By a monotonic clock.
+    /// Measured by a monotonic clock.
     pub elapsed: Duration,
     /// Milliseconds since 1970.
     pub wall_ms: i64,
@@ -34,22 +38,22 @@ pub struct LookTime {
 struct Watched {
     since: Duration,
     target: Option<i64>,
-    /// A look has found the difference unchanged after its grace period.
+    /// A comparison found the difference unchanged after its grace period.
     is_overdue: bool,
     /// The previous target was overdue, so the offset is not known to keep up.
     was_late: bool,
 }
 
-/// The memory of the process that coordinates a mirror.
+/// Tracks how long each difference has existed, in the process that coordinates the mirror.
 #[derive(Debug, Default)]
 pub struct DifferenceClock {
-    /// By subject and partition; `None` before the first look.
+    /// By subject and partition; `None` before the first comparison.
     watched: Option<BTreeMap<(Subject, Option<i32>), Watched>>,
 }
 
 impl DifferenceClock {
-    /// Returns the note that follows `noted`. It changes only when a difference begins to last or
-    /// ends, so a busy mirror writes no records.
+    /// Returns the updated version of `noted`. It changes only when a difference becomes persistent
+    /// or disappears, so a busy mirror writes no state records.
     pub fn look(
         &mut self,
         comparison: &Comparison,
@@ -80,7 +84,7 @@ impl DifferenceClock {
             };
 
             let one = match earlier.as_ref().map(|earlier| earlier.get(&key)) {
-                // A new coordinator goes on where the last one has stopped.
+                // A new coordinator continues from the note that the previous one wrote.
                 None => anew(noted.get(subject).is_some_and(|noted| noted.is_lasting)),
                 Some(None) => anew(false),
                 Some(Some(old)) if has_reached(difference, old) => anew(old.is_overdue),
@@ -91,7 +95,8 @@ impl DifferenceClock {
             };
             watched.insert(key, one);
 
-            // Other processes read the partitions themselves, but learn all else from the note.
+            // Other processes compare the partitions themselves, but get everything else from the
+            // note.
             let is_needed_now =
                 difference.has_known_cause && subject.kind.area() != Area::Partitions;
             if one.was_late || one.is_overdue {

@@ -1,5 +1,8 @@
-//! The result of one look at both clusters, and the part of it that an operator sees. Must not
-//! compare facts.
+//! The result of comparing a mirror's source and destination once: their differences in logs,
+//! consumer offsets, configs and ACLs, and which of them to report to the operator.
+//!
+//! Most differences are only mirroring lag. One is reported if it has a known cause, or if it is
+//! *noted*: saved in the state topic because it has persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,11 +19,11 @@ pub struct Difference {
     pub partition: Option<i32>,
     /// The values on both clusters, in words.
     pub detail: String,
-    /// Set for an offset that follows another one.
+    /// Set for an offset that is expected to catch up with its source.
     pub progress: Option<Progress>,
     /// The offsets that only one log has, or that a group would skip.
     pub offsets: Option<Range<i64>>,
-    /// The difference is more than the usual delay of a round, so it is reported at once.
+    /// The usual sync delay cannot explain the difference, so it is reported immediately.
     pub has_known_cause: bool,
 }
 
@@ -103,29 +106,30 @@ impl Difference {
     }
 }
 
-/// The recent reads of the jobs of a mirror. Only the process that coordinates it has them.
+/// What a mirror's periodic sync jobs have read recently. Only the coordinating process has this.
 #[derive(Clone, Debug, Default)]
 pub struct JobReads {
     /// Configs, ACLs and the failures of the jobs.
     pub differences: Vec<Difference>,
-    /// All other groups had equal offsets. `None` without a recent round that has read all groups.
+    /// The groups whose offsets were out of sync. `None` unless a recent round has read all groups.
     pub unequal_groups: Option<BTreeSet<Arc<str>>>,
     /// The topics whose consumer offsets the last complete round has synced.
     pub synced_topics: Arc<BTreeSet<Arc<str>>>,
     /// For each other topic that synced groups read: one of these groups.
     pub other_inputs: BTreeMap<Arc<str>, Arc<str>>,
-    /// The time since each job has compared both clusters.
+    /// The time since each job last compared the clusters.
     pub ages: BTreeMap<JobName, Duration>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// The topics that would move, and whose differences no other finding explains.
+    /// The topics that a switch or failover would move, except those whose differences another
+    /// finding explains.
     pub topics: BTreeSet<Arc<str>>,
     pub differences: Vec<Difference>,
-    /// The areas that this look could not compare. Their noted differences still count.
+    /// The areas that could not be compared this time. Their noted differences still count.
     pub unread: BTreeSet<Area>,
-    /// The same for single groups.
+    /// The same for individual groups.
     pub unread_groups: BTreeSet<Arc<str>>,
 }
 
@@ -134,12 +138,12 @@ pub struct Comparison {
 pub struct Reported<'c> {
     pub detail: &'c str,
     pub is_lasting: bool,
-    /// The time of `detail`, if this look could not confirm it.
+    /// When `detail` was recorded, if this comparison could not confirm it.
     pub last_known_ms: Option<i64>,
 }
 
 impl Comparison {
-    /// True if this look cannot tell whether a difference of an earlier look still exists.
+    /// True if this comparison cannot tell whether an earlier difference still exists.
     pub(super) fn leaves_open(&self, subject: &Subject) -> bool {
         let area = subject.kind.area();
         let is_unread_group = area == Area::Groups
@@ -157,8 +161,8 @@ impl Comparison {
         }
     }
 
-    /// The differences that last, those with a known cause, and the last known ones of the areas
-    /// that are unread.
+    /// The persistent differences, those with a known cause, and the last known differences in the
+    /// areas that could not be read.
     pub fn reported<'c>(
         &'c self,
         noted: &'c NotedDifferences,

@@ -1,4 +1,6 @@
-//! Compares where a group would resume on each cluster. Must not choose an offset to commit.
+//! Compares a consumer group's committed offsets on the source and the destination, to find out
+//! whether it would skip or reprocess records after a move. Choosing the offset to sync is up to
+//! `sync::groups`.
 
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
@@ -17,12 +19,14 @@ pub struct OffsetFacts {
     pub on_source: i64,
     /// Must have been read before `on_source`. Then a synced offset is ahead only after a reset.
     pub on_destination: Option<i64>,
-    /// The offset sync may replace `on_destination`, even with a lower offset.
+    /// truemirror committed `on_destination`, so the offset sync may replace it, even with a lower
+    /// offset.
     pub is_own_commit: bool,
-    /// On the source only the members for this topic count. On the destination, any member makes
-    /// Kafka reject truemirror's commits.
+    /// On the source, only members that consume this topic count. On the destination, any member
+    /// makes Kafka reject truemirror's offset commits.
     pub has_members: BySide<bool>,
-    /// The copies have a prefix, so consumers on the destination may read them at their own pace.
+    /// The mirrored topics have a name prefix, so consumers on the destination may read them at
+    /// their own pace.
     pub may_read_copies: bool,
     pub source_start: i64,
     /// From the destination's log start offset to its high watermark.

@@ -1,9 +1,10 @@
-//! Lists each difference between two clusters that an application would meet after a move. Must not
-//! read a cluster, nor word a finding.
+//! Lists the differences between two clusters that an application would notice after moving from
+//! one to the other. It works on facts that the caller has read, and `readiness` turns the result
+//! into findings.
 //!
-//! Under load the clusters always differ. `clock` tells temporary differences from persistent
-//! ones, and the mirror's coordinator notes the latter in the state topic. Each verdict compares the
-//! clusters again, and takes from the note only how long a difference has lasted.
+//! Under load the clusters always differ. `clock` separates temporary differences from persistent
+//! ones, which the mirror's coordinator saves in the state topic. Each readiness check compares the
+//! clusters again, and uses the saved data only to tell how long a difference has lasted.
 
 pub mod clock;
 mod difference;

@@ -1,4 +1,5 @@
-//! Compares the leaders, the replicas and the logs of one partition. Must not compare records.
+//! Compares one partition on the source (the *original*) and on the destination (the *copy*): its
+//! leaders, in-sync replicas, and start and end offsets. It does not compare records.
 
 use super::difference::{Difference, Progress};
 use crate::seen::{Seen, Unread};
@@ -28,9 +29,11 @@ pub struct CopyLog {
     pub end: i64,
     /// The offset at which `mirror.topics.start` began the copy, or 0.
     pub configured_start: i64,
-    /// Its process has not caught up with the source since it took the partition.
+    /// The process that mirrors the partition has not caught up since it was assigned the
+    /// partition.
     pub has_backlog: bool,
-    /// The log may end here although the source ends lower, after the control record of a stop.
+    /// The copy may extend to this offset even if the source ends earlier, because a switch or
+    /// failover appended a control record.
     pub adopted_end: i64,
 }
 
@@ -111,7 +114,8 @@ fn log_differences(
         )
     };
 
-    // A lower start of the copy is no difference: its trims are delayed on purpose.
+    // It is fine for the copy to start earlier: its log start offset follows with a deliberate
+    // delay.
     let mut found = Vec::new();
     let missing = original.start.max(copy.configured_start)..copy.start;
     if !missing.is_empty() {

@@ -1,4 +1,5 @@
-//! Tables of the differences, and their ageing over several looks.
+//! Tests which differences between two clusters are detected in logs and consumer offsets, and how
+//! repeated comparisons separate persistent differences from normal lag.
 #![cfg(test)]
 
 use std::time::Duration;
@@ -49,7 +50,7 @@ fn only_kind(differences: &[Difference]) -> Option<DifferenceKind> {
 }
 
 #[test]
-fn a_log_differs_unless_a_rule_explains_its_start_and_its_end() {
+fn unexplained_log_start_and_end_offsets_are_differences() {
     let open_transaction = OriginalLog {
         last_stable: 90,
         ..ORIGINAL
@@ -91,7 +92,7 @@ fn a_log_differs_unless_a_rule_explains_its_start_and_its_end() {
 }
 
 #[test]
-fn a_partition_needs_a_responding_leader_and_as_many_replicas_in_sync() {
+fn a_missing_or_unresponsive_leader_or_a_smaller_isr_is_a_difference() {
     let cases: [(fn(&mut PartitionFacts), _); 6] = [
         (
             |facts| facts.replicas.source.has_leader = false,
@@ -150,7 +151,7 @@ fn offsets_of(
 }
 
 #[test]
-fn a_higher_offset_of_a_client_is_a_skip_at_once_unless_the_whole_group_has_moved() {
+fn a_higher_client_offset_on_the_destination_is_a_skip_unless_the_group_moved() {
     let cases: [(fn(&mut OffsetFacts), _); 8] = [
         (|_| {}, Some(60..70)),
         (
@@ -174,7 +175,7 @@ fn a_higher_offset_of_a_client_is_a_skip_at_once_unless_the_whole_group_has_move
 }
 
 #[test]
-fn a_group_differs_if_it_would_go_on_at_another_record() {
+fn a_group_differs_if_it_would_resume_at_a_different_record() {
     let cases = [
         (60, Some(60), false, None),
         (5, Some(10), false, None),
@@ -196,7 +197,7 @@ fn a_group_differs_if_it_would_go_on_at_another_record() {
     }
 }
 
-/// A coordinator that looks at the clusters once a minute.
+/// A coordinator that compares the clusters once a minute.
 #[derive(Default)]
 struct Watch {
     clock: DifferenceClock,
@@ -249,7 +250,7 @@ fn an_offset_that_is_always_behind_but_keeps_up_is_never_reported() {
 }
 
 #[test]
-fn a_lasting_difference_is_written_once_and_ends_when_the_offset_keeps_up() {
+fn a_persistent_difference_is_saved_once_and_clears_when_the_offset_keeps_up() {
     let mut watch = Watch::with_lasting_difference();
     let noted = watch.noted.clone();
 
@@ -259,13 +260,13 @@ fn a_lasting_difference_is_written_once_and_ends_when_the_offset_keeps_up() {
 }
 
 #[test]
-fn a_note_does_not_replace_the_look_at_the_clusters() {
+fn a_saved_difference_is_not_reported_once_the_clusters_match() {
     let watch = Watch::with_lasting_difference();
     assert!(with(Vec::new()).reported(&watch.noted).is_empty());
 }
 
 #[test]
-fn a_difference_outlasts_a_new_coordinator_and_an_unreachable_source() {
+fn a_saved_difference_survives_a_new_coordinator_and_an_unreachable_source() {
     let mut watch = Watch::with_lasting_difference();
     watch.clock = DifferenceClock::default();
     assert_eq!(watch.look(60, 20), 1);
@@ -282,7 +283,7 @@ fn a_difference_outlasts_a_new_coordinator_and_an_unreachable_source() {
 }
 
 #[test]
-fn groups_with_members_are_noted_at_once_up_to_the_limit() {
+fn groups_with_members_on_the_standby_are_saved_immediately_up_to_the_limit() {
     let groups = (0..200).flat_map(|index| offsets_of(&format!("group-{index}"), 60, None, true));
     let mut watch = Watch::default();
 
@@ -291,7 +292,7 @@ fn groups_with_members_are_noted_at_once_up_to_the_limit() {
 }
 
 #[test]
-fn a_busy_log_is_not_late_although_the_looks_are_further_apart_than_its_grace_period() {
+fn a_busy_log_is_not_reported_even_if_checks_are_rarer_than_the_grace_period() {
     let mut watch = Watch::default();
     for end in (100..1_000).step_by(100) {
         let copy = CopyLog {

@@ -1,8 +1,10 @@
-//! One site's answer to the question of which cluster clients should use. Must not decide a
-//! direction: `planner` does. Nothing but the address of the clients may depend on an answer.
+//! Computes one site's answer to the question "which cluster should clients use?", which
+//! `truemirror follow` uses to repoint a shared address. The answer is derived from the direction
+//! that `planner` has chosen, and nothing but the clients' address may depend on it.
 //!
-//! A pair has no lock, so a site that is cut off cannot know that its answer is outdated. Each
-//! answer therefore has a generation, and a [follower](super::follower) keeps the highest.
+//! The two sites share no lock, so an isolated site cannot know that its answer is outdated. Each
+//! answer therefore has a *generation*, which grows with every switch or failover, and a
+//! [follower](super::follower) keeps the answer with the highest one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,9 +24,10 @@ pub struct Answer<C> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State<C> {
-    /// The cluster is writable, and has no fence.
+    /// The cluster is writable, and has no write fence.
     Active(C),
-    /// A switch or failover runs. Once it is decided, the generation is just below its own.
+    /// A switch or failover is in progress. Once its command is recorded, the generation is one
+    /// below that of the command.
     Moving,
     Conflict,
 }
@@ -38,7 +41,8 @@ pub enum Unknown {
     NoDirection,
     /// Some topics are active on each cluster.
     BothClusters,
-    /// The other site's last records show a switch. They may be outdated, so only that site tells.
+    /// The last known state of the other site shows a switch. It may be outdated, so only that site
+    /// can answer.
     SwitchAtOtherSite,
 }
 
@@ -50,7 +54,7 @@ pub struct SiteFacts<'f> {
     pub started_ms: i64,
     /// The topics of a switch to this site that has passed its check, and has not stopped them yet.
     pub switching: &'f BTreeSet<Arc<str>>,
-    /// The topics that may have a fence for which their topic record has no field.
+    /// The topics that may have a write fence that their state record does not show.
     pub fenced: BySide<&'f BTreeSet<Arc<str>>>,
 }
 

@@ -1,9 +1,14 @@
-//! Finds out from the records of both sites which command was the last one, and makes the record of
-//! a new command. Must not look at the content of a log, nor choose an act: `planner` does.
+//! Works out which cluster of a pair is active for a topic, from the state topics of both sites,
+//! and builds the state record for a new command. It ignores the content of logs, and leaves the
+//! next action to `planner`.
 //!
-//! A command is later than another command only if its site had accepted that command. If neither
-//! site had, there is a conflict. Version 0.3.0 records no commands, so the numbers of the turns
-//! order its stops.
+//! A *command* is a switch or failover that makes a site's cluster active. Each site records its
+//! own last command, and the last command of the other site that it has accepted. A *turn* is a
+//! numbered period in which one of the two mirrors replicates the topic. It ends with a *stop*,
+//! which makes the copy writable.
+//!
+//! One command is later than another only if its site had accepted the other. If neither site had,
+//! there is a conflict. Version 0.3.0 records no commands, so its stops are ordered by turn number.
 
 use std::cmp::Ordering;
 
@@ -15,15 +20,16 @@ use crate::state_topic::values::{Addition, Claim, TopicValue};
 use crate::topics::ending::has_ended;
 use crate::types::TopicId;
 
-/// How far the mirror into one cluster is with a topic.
+/// How far the mirror into one cluster has progressed with a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// The mirror has not had this topic. It may have had an earlier topic of the name.
+    /// The mirror has never replicated this topic, though it may have replicated an earlier topic
+    /// of the same name.
     #[default]
     New,
-    /// Version 0.3.0 has left the topic to the clients of this cluster, without a copy.
+    /// Version 0.3.0 made the topic active on this cluster without ever having mirrored it.
     LeftToClients,
-    /// A stop has found the topic at the source, and its copy has not begun.
+    /// A switch or failover found a new topic on the source, which has yet to be mirrored.
     Adding,
     /// The topic is mirrored or paused.
     Copying,
@@ -32,7 +38,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// The phase of the `record` of a site. `other` is the topic at the other cluster.
+    /// The phase that a site's `record` shows. `other` is the topic on the other cluster.
     fn of(site: &Site, record: &TopicValue, other: Log) -> Self {
         if record.desired != DesiredState::Stopped {
             return Self::Copying;
@@ -48,7 +54,8 @@ impl Phase {
         let are_listed = site.log != Log::Unknown && other != Log::Unknown;
         let is_outlived = are_listed && has_ended(record, Some(other.id()), site.log.id(), true);
 
-        // A turn that ends before its hold has the id of its topic only in the record of commands.
+        // If a turn ends before the config overrides are applied, only the command record has the
+        // topic ID.
         let is_unheld_and_gone = record.destination_topic_id.is_zero()
             && site.commands.is_some_and(|commands| {
                 let id = commands.topic_id;
@@ -69,7 +76,7 @@ impl Phase {
         }
     }
 
-    /// True if the mirror has the topic or has had it.
+    /// True if the mirror replicates the topic, or has done so before.
     pub fn has_turn(self) -> bool {
         !matches!(self, Self::New | Self::LeftToClients)
     }
@@ -80,18 +87,18 @@ impl Phase {
     }
 }
 
-/// The records of one site that still count.
+/// The state records of one site that still apply to a topic.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     pub(super) phase: Phase,
     pub(super) turn: i32,
     pub(super) commands: Option<Commands>,
     pub(super) has_claim: bool,
-    /// The ids of the topics between which the turn has copied.
+    /// The IDs of the source and destination topics of the turn.
     pub(super) copied_from: TopicId,
     pub(super) copied_into: TopicId,
-    /// The turns that the history of the first partition has counted. Unlike `turn`, it includes
-    /// turns without a pair.
+    /// The number of turns in the history of the first partition. Unlike `turn`, it includes turns
+    /// in which the mirror was not part of a pair.
     turn_in_history: i32,
 }
 
@@ -132,8 +139,8 @@ impl Position {
         }
     }
 
-    /// A command also names topics that no mirror has copied into this cluster. Its record counts
-    /// as long as that topic exists.
+    /// A command also covers topics that were never mirrored to this cluster. Its record applies as
+    /// long as the topic exists.
     fn without_turn(site: &Site) -> Self {
         let counts =
             |commands: &Commands| commands.own.is_some() && !site.has_lost(commands.topic_id);
@@ -143,8 +150,8 @@ impl Position {
         }
     }
 
-    /// New topics have no record of a topic. Their record of commands without an own command stands
-    /// for a copy.
+    /// The position for future topics, which have only a command record. If that record has no
+    /// command from this site, the site is their standby.
     fn of_new_topics(commands: Option<Commands>) -> Self {
         let is_standby = commands.is_some_and(|commands| commands.own.is_none());
         Self {
@@ -159,7 +166,7 @@ impl Position {
         }
     }
 
-    /// The command by which clients use this cluster.
+    /// The command that made this cluster active.
     pub(super) fn own(&self) -> Option<Promotion> {
         match self.phase {
             Phase::Copying => None,
@@ -181,9 +188,9 @@ impl Position {
         }
     }
 
-    /// Drops this site's command for a topic that no mirror has had, if the other site has accepted
-    /// it and has given a command for all topics. That command is the later one, so it decides.
-    /// `other` is the position of the other site about all topics.
+    /// Drops this site's command for a topic that was never mirrored, if the other site accepted it
+    /// and then ran a command for all topics. That command is later, so it wins. `other` is the
+    /// other site's position for all topics.
     fn drop_command_if_overridden(&mut self, other: &Self) {
         if self.phase.has_turn() || other.own().is_none() {
             return;
@@ -196,8 +203,8 @@ impl Position {
         }
     }
 
-    /// True if this site has sent the clients to its cluster, and the `other` site has no record of
-    /// the topic, although it must have had one.
+    /// True if this site has made its cluster active, and the `other` site must have lost its state
+    /// record of the topic.
     pub(super) fn has_outlived(&self, other: &Self, its_state_topic: StateTopic) -> bool {
         if self.phase != Phase::Stopped || other.role() != Role::Unassigned {
             return false;
@@ -205,9 +212,9 @@ impl Position {
 
         match its_state_topic {
             StateTopic::Replaced => true,
-            // The other site can have lost its records before this turn, and this site knew that.
+            // The other site may have lost its records before this turn, and this site knew that.
             StateTopic::Same => false,
-            // The number of a turn alone can come from an earlier topic of this name.
+            // The turn number alone proves nothing: it may come from an earlier topic of this name.
             StateTopic::Unknown => {
                 self.turn > 1 && (self.seen_ms().is_some() || self.turn_in_history > 1)
             }
@@ -233,8 +240,8 @@ impl Position {
         }
     }
 
-    /// `Greater` if this turn is the later one. A turn without a number is older than the pair, or
-    /// was started without it.
+    /// `Greater` if this turn is the later one. A turn has no number if it predates the pair, or
+    /// was started outside it.
     fn order_of_turns(&self, other: &Self) -> Ordering {
         if !self.phase.has_turn() || !other.phase.has_turn() {
             return self.phase.has_turn().cmp(&other.phase.has_turn());
@@ -244,8 +251,8 @@ impl Position {
             return by_number;
         }
 
-        // A way back that has recreated the topic counts the turns of its history anew. Only the
-        // later mirror has read the copy of the other.
+        // A failback that recreated the topic restarts the turn count in its history. In that case,
+        // only the later mirror has read the topic that the other one wrote.
         let has_read = |reader: &Self, writer: &Self| {
             !reader.copied_from.is_zero() && reader.copied_from == writer.copied_into
         };
@@ -276,8 +283,8 @@ impl Positions {
     pub(super) fn of_topic(link: Link, facts: &TopicFacts) -> Self {
         let mut theirs = Position::of_topic(&facts.source, facts.destination.log);
 
-        // A deleted pair has left a stopped topic for this way back. A pair that runs again after
-        // its deletion has lost its turns.
+        // A reverse mirror that has since been deleted left a stopped topic, from which this mirror
+        // fails back. If that mirror is running again, it has lost its turns.
         if let Some(topic_id) = facts.source.stopped_before_deletion
             && facts.source.record.is_none()
             && link != Link::Mutual
@@ -303,11 +310,11 @@ impl Positions {
 
     fn new(link: Link, ours: Position, theirs: Position) -> Self {
         let theirs = match link {
-            // Nothing is known about the other site. The planner begins no turn then, and gives no
+            // Nothing is known about the other site. The planner then starts no turn, and issues no
             // `Standby`.
             Link::Unreadable => Position::default(),
-            // Its turns are with another cluster, such as this one before it was built anew. Its
-            // command still says where clients are.
+            // The other site's turns involve a different cluster, such as this one before it was
+            // rebuilt. Its command still shows where the clients are.
             Link::OtherCluster => Position {
                 commands: theirs.own().and(theirs.commands),
                 ..Position::default()
@@ -317,22 +324,22 @@ impl Positions {
         Self { link, ours, theirs }
     }
 
-    /// Drops a command for a topic that no mirror has had, if the other site has accepted it before
-    /// its own command for all topics. That site has no record of its command for this name,
-    /// because it did not have the topic.
+    /// Drops a command for a topic that was never mirrored, if the other site accepted it before
+    /// running its own command for all topics. That site did not have the topic, so it recorded no
+    /// command under this name.
     pub(super) fn overridden_by(mut self, all_topics: &Self) -> Self {
         self.ours.drop_command_if_overridden(&all_topics.theirs);
         self.theirs.drop_command_if_overridden(&all_topics.ours);
         self
     }
 
-    /// The cluster of the last command. Without the records of the pair, it is the last command
-    /// that this site knows.
+    /// The cluster that the last command made active. If the other site's records are unavailable,
+    /// this is the last command that this site knows of.
     pub(super) fn direction(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
 
         match (ours.role(), theirs.role()) {
-            // One of the records is old. The site with the later turn is the standby.
+            // One of the records is outdated. The site with the later turn is the standby.
             (Role::Standby, Role::Standby) => later_side(ours.turn.cmp(&theirs.turn)).reversed(),
             (Role::Standby, _) => Direction::Source,
             (_, Role::Standby) => Direction::Destination,
@@ -362,8 +369,8 @@ impl Positions {
         let Self { ours, theirs, .. } = self;
         let direction = self.direction();
 
-        // In a conflict each site has read the command of the other. To accept it here would choose
-        // a side without a dry run.
+        // In a conflict, each site has read the other's command. Accepting it here would pick a
+        // winner without a dry run.
         let seen_ms = match direction {
             Direction::Conflict => ours.seen_ms(),
             _ => ours.seen_ms().max(theirs.own().map(|last| last.time_ms)),
@@ -406,7 +413,7 @@ impl Positions {
         }
     }
 
-    /// The record of this site as the standby in this `turn`.
+    /// The command record of this site when it is the standby in this `turn`.
     pub(super) fn as_standby(&self, turn: i32) -> Commands {
         Commands {
             turn,
@@ -421,7 +428,7 @@ impl Positions {
         highest_generation([self.ours.commands, self.theirs.commands])
     }
 
-    /// True if the pair has a command that the record of this site does not have.
+    /// True if the other site has a command that this site has not accepted yet.
     pub(super) fn has_unaccepted_command(&self) -> bool {
         let last = self.theirs.own();
         last.is_some_and(|last| self.ours.seen_ms() != Some(last.time_ms))
@@ -446,8 +453,8 @@ pub fn topic_after_command(
 ) -> Commands {
     let positions = Positions::of_topic(link, facts);
 
-    // A failover must not get a permit for the stray records that the standby has received since a
-    // switch.
+    // A failover must not approve the removal of stray records that the standby has received since
+    // a switch.
     let is_writable_without_failover = positions.direction() == Direction::Destination
         && positions
             .ours
@@ -467,7 +474,7 @@ pub fn topic_after_command(
     }
 }
 
-/// The record of the destination about new topics, after a command for all topics.
+/// The destination's command record for future topics, after a command for all topics.
 pub fn new_topics_after_command(
     snapshot: &Snapshot,
     cause: PromotionCause,
@@ -475,7 +482,7 @@ pub fn new_topics_after_command(
 ) -> Commands {
     let mut commands = Positions::of_new_topics(snapshot).after_command(cause, now_ms);
 
-    // The numbers in this record count no turns of a mirror, so they prove nothing about a stop.
+    // The numbers in this record do not count a mirror's turns, so they prove nothing about a stop.
     if let Some(own) = &mut commands.own {
         own.later_turn = None;
     }

@@ -1,15 +1,15 @@
-//! Finds the offsets that a former active cluster removed before they were copied or rescued. Must
-//! not read a log.
+//! Finds records that are lost after a failover: those that the former active cluster never
+//! mirrored, and then deleted before truemirror could save them in a rescue topic.
 
 use std::ops::Range;
 
 use super::history::History;
 
-/// The offsets of a partition that no cluster has any more. `last_turn` is the stopped turn after
-/// which the logs have parted, and `log_start` the start of the former active cluster's log before
-/// the mirror has moved it.
+/// The offsets of a partition that neither cluster has any more. `last_turn` describes the period
+/// of mirroring that the failover ended. `log_start` is the former active cluster's log start
+/// offset, before the reverse mirror has advanced it.
 pub fn expired_offsets(last_turn: Option<History>, log_start: i64) -> Option<Range<i64>> {
-    // A partition without a turn was added just before the failover.
+    // A partition that was never mirrored was added just before the failover.
     let copied_end = last_turn.map_or(0, |turn| turn.copied_end);
     (copied_end < log_start).then_some(copied_end..log_start)
 }

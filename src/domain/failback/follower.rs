@@ -1,4 +1,9 @@
-//! Chooses the cluster for a shared address from the answers of both sites. Must not ask them.
+//! The decision logic of `truemirror follow`, which keeps a shared address, such as a DNS name,
+//! pointed at the active cluster of a pair.
+//!
+//! The caller polls both sites. Each answer names a cluster and has a *generation*, which grows
+//! with every switch or failover. The follower keeps the answer with the highest generation, so an
+//! outdated site cannot move clients back.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +22,10 @@ pub struct Choice<C> {
     pub generation: i64,
 }
 
-/// The standing of the choice after one round of answers.
+/// The status of the chosen cluster after one poll of the sites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
-    /// Nothing speaks against it. This includes silence.
+    /// Nothing contradicts the choice, which includes the case that no site responds.
     Settled,
     Moving,
     /// An operator must choose a cluster.
@@ -29,12 +34,12 @@ pub enum Outlook {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Follower<C> {
-    /// The answer with the highest generation so far. It must outlast the process.
+    /// The answer with the highest generation so far. It must survive a restart.
     pub choice: Option<Choice<C>>,
 }
 
 impl<C: Clone + Ord> Follower<C> {
-    /// Takes one round of answers, which leaves out the sites that are silent or do not know.
+    /// Processes the answers of one poll, without the sites that are unreachable or have no answer.
     pub fn observe(&mut self, answers: &[SiteAnswer<C>]) -> Outlook {
         let highest_with = |is_meant: fn(&State<C>) -> bool| {
             let fitting = answers.iter().filter(|one| is_meant(&one.answer.state));

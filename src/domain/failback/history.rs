@@ -1,9 +1,10 @@
-//! The history of a partition: who wrote which offsets, and how far a mirror copied. Must not read
-//! logs or state topics.
+//! Tracks who wrote which offsets of a partition, and how far it was mirrored. A failback uses this
+//! history to find the records that both clusters have in common.
 //!
-//! A *turn* is the work of one mirror on a partition, from the comparison of both logs to the
-//! stop. The owner records it in the state topic of its destination. The newest turn in the state
-//! topics of both clusters says which records both logs have.
+//! A *turn* is one period of mirroring a partition in one direction. It begins with a comparison of
+//! both logs, and ends with a *stop*: the switch or failover that makes the copy writable. The
+//! partition's *owner*, the process that mirrors it, records the turn in the destination's state
+//! topic. The newest turn on either cluster shows which records both logs have.
 //!
 //! ```text
 //!  log start      written_from            copied_end        log_end
@@ -34,8 +35,8 @@ impl History {
 }
 
 impl CommonRecords {
-    /// Takes the newest of these turns. Two turns have the same number if a mirror could not read
-    /// the other state topic.
+    /// Uses the newest of these turns. Two turns can have the same number if a mirror could not
+    /// read the other state topic.
     pub fn of(facts: impl IntoIterator<Item = AuthoredTurn>) -> Self {
         let order =
             |fact: &AuthoredTurn| (fact.history.round, fact.goes_on(), fact.history.copied_end);
@@ -71,8 +72,8 @@ impl CommonRecords {
             .map(|fact| fact.history)
     }
 
-    /// The destination's log may start up to this offset, although the source's starts lower. The
-    /// destination had its own retention between two turns.
+    /// The destination's log may start as late as this offset even if the source's starts earlier,
+    /// because the destination applied its own retention between two turns.
     pub fn removable_below(self) -> i64 {
         match self.running() {
             Some(running) if running.round > 1 => running.written_from.min(running.copied_end),
@@ -91,8 +92,8 @@ impl CommonRecords {
         }
     }
 
-    /// True if a control record at `offset`, in the log that the turn wrote, is no copy. So the
-    /// other log may have a record there.
+    /// True if a control record at `offset` in the turn's destination log was written by the stop
+    /// rather than mirrored. The other log may then have a different record there.
     pub fn is_of_stop(self, offset: i64) -> bool {
         self.fact.is_some_and(|AuthoredTurn { history, .. }| {
             (history.copied_end..history.log_end.unwrap_or(history.written_from)).contains(&offset)
@@ -124,9 +125,9 @@ impl CommonRecords {
     }
 }
 
-/// The partitions of a topic that were stopped at the destination, with their log ends at that
-/// time. `None` if the policy removes the control records of a stop at once: a later deletion would
-/// come without a warning.
+/// The partitions of a topic that were stopped on the destination, with their log end offsets at
+/// that time. `None` if the policy removes a stop's control records immediately, because a later
+/// deletion would come without a warning.
 pub fn stopped_ends(topic: &[CommonRecords], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
     if policy != OnDivergence::Fail {
         return None;
@@ -148,12 +149,12 @@ pub fn behind_stop(offset: i64) -> String {
     )
 }
 
-/// How far the owner of a partition knows both logs to be equal.
+/// The offset up to which the owner of a partition knows that both logs are identical.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnTurn {
-    /// The turn as it stands. `None` until this owner has compared both logs.
+    /// The current turn. `None` until this owner has compared both logs.
     turn: Option<History>,
-    /// `copied_end` does not advance any more, because later offsets need not be copies.
+    /// `copied_end` no longer advances, because later offsets may not be copies.
     is_final: bool,
     /// The end of the destination's log before the control record of a stop.
     end_before_stop: Option<i64>,
@@ -203,8 +204,8 @@ impl OwnTurn {
         }
     }
 
-    /// The next offsets may lack records of the source: a stop leaves out open transactions, or
-    /// writes its control record.
+    /// Freezes `copied_end`, because later offsets may differ from the source: a stop omits open
+    /// transactions, or writes its control record.
     pub fn finish(&mut self) {
         self.is_final = true;
     }
@@ -223,8 +224,8 @@ impl OwnTurn {
         self.differs_at(end);
     }
 
-    /// The turn for the state topic. `None` if this owner has compared other topics than `ids`: a
-    /// topic that was created again has none of those records.
+    /// The turn to record in the state topic. `None` if this owner compared topics other than
+    /// `ids`, because a recreated topic has none of the compared records.
     pub fn round(&self, ids: (TopicId, TopicId)) -> Option<History> {
         self.turn.filter(|turn| turn.ids() == ids)
     }
@@ -242,7 +243,7 @@ impl OwnTurn {
             .round(ids)
             .unwrap_or_else(|| self.of_earlier_owner(ids, recorded, was_copying));
 
-        // A truncation can have cut the log below the recorded end of the copy.
+        // The log may have been truncated below the recorded end of the copy.
         let end_before_stop = self.end_before_stop.unwrap_or(log_end).min(log_end);
         History {
             copied_end: last.copied_end.min(end_before_stop),
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_round_counts_although_an_older_one_went_further() {
+    fn the_newest_turn_wins_even_if_an_older_one_mirrored_further() {
         let fact = |author, round, copied_end, log_end| AuthoredTurn {
             history: history(round, 0, copied_end, log_end),
             author,
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_ordinary_topic_has_its_own_retention_and_transactions() {
+    fn retention_and_client_writes_apply_only_to_offsets_from_before_the_turn() {
         for (shared, removable_below, clients_below) in [
             (CommonRecords::default(), 0, 0),
             (
@@ -353,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_copies_nothing_keeps_the_epoch_of_its_comparison() {
+    fn mirroring_no_records_keeps_the_leader_epoch_from_the_log_comparison() {
         let mut own = OwnTurn::default();
         own.compared(IDS, CommonRecords::default(), (50, 50), EPOCH);
         own.acknowledged(50, LeaderEpoch::NONE);
@@ -362,11 +363,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_may_write_any_number_of_control_records() {
+    fn offsets_of_control_records_written_by_a_stop_are_recognized() {
         for (history, offsets) in [
             (history(1, 0, 50, Some(50)), vec![]),
             (history(1, 0, 50, Some(52)), vec![50, 51]),
-            // The next turn began behind the control record.
+            // The next turn began after the control record.
             (history(2, 51, 50, None), vec![50]),
             (history(2, 51, 60, None), vec![]),
         ] {
@@ -377,12 +378,12 @@ mod tests {
     }
 
     #[test]
-    fn a_round_ends_with_the_last_copied_offset() {
+    fn a_stop_records_the_last_mirrored_offset_not_the_log_end() {
         let mut own = OwnTurn::default();
         let before = after(Author::Reverse, history(4, 0, 10, Some(11)));
         own.compared(IDS, before, (10, 10), LeaderEpoch(1));
         own.acknowledged(30, EPOCH);
-        // A resume stays in its turn.
+        // Resuming does not start a new turn.
         let before = CommonRecords {
             adopted_below: Some(10),
             ..before
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_without_a_comparison_claims_no_more_than_is_known() {
+    fn a_stop_without_a_log_comparison_records_only_offsets_known_to_be_mirrored() {
         let recorded = history(2, 10, 20, None);
         let unproved = History {
             source_epoch: LeaderEpoch::NONE,

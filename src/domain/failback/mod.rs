@@ -1,5 +1,6 @@
-//! The way back to a cluster that has an older copy: the direction of a pair, who wrote which
-//! offsets, and the steps of `on_divergence`. Must not change a cluster.
+//! The decisions behind failback, that is, mirroring back to a cluster that has an older copy of a
+//! topic: which cluster of a pair is active, who wrote which offsets, and how `on_divergence`
+//! repairs a diverged topic. Nothing here changes a cluster.
 
 pub mod active;
 pub mod direction;

@@ -1,5 +1,6 @@
-//! The sentences about a pair: the active cluster, and why a topic waits. Must not decide:
-//! `planner` does.
+//! The messages that describe a pair (two mirrors in opposite directions) to the operator: which
+//! cluster is active, why a topic is not being mirrored, and what to do about it. `planner` makes
+//! the decisions; this file only puts them into words.
 
 use std::sync::Arc;
 
@@ -8,10 +9,10 @@ use super::snapshot::{Direction, Link};
 use crate::names::abridged;
 use crate::status::PairStatus;
 
-/// The most topics that a sentence names.
+/// The maximum number of topics that a message lists.
 const NAMED: usize = 5;
 
-/// The names in the sentences about one mirror.
+/// The names used in the messages about one mirror.
 #[derive(Clone, Debug)]
 pub struct Names {
     pub mirror: Arc<str>,
@@ -19,9 +20,9 @@ pub struct Names {
     pub state_topic: Arc<str>,
     /// The name of the source, or a bootstrap server.
     pub source: String,
-    /// The same of the destination.
+    /// The name of the destination, or a bootstrap server.
     pub destination: String,
-    /// One file has both sites, so `--site` takes the name of a cluster.
+    /// One configuration file describes both sites, so `--site` takes the name of a cluster.
     pub is_one_file: bool,
 }
 
@@ -52,7 +53,7 @@ impl Names {
         )
     }
 
-    /// Why the mirrors do not take turns, and the remedy.
+    /// Why the two mirrors do not work as a pair, and how to fix it.
     pub fn fault(&self, link: Link) -> Option<(String, String)> {
         let Self {
             mirror,
@@ -150,7 +151,7 @@ impl Names {
         }
     }
 
-    /// The lines that say how to end a conflict. `start` is that of [`Self::reason`].
+    /// The lines that explain how to resolve a conflict. `start` is as in [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
         const MOVE_CLIENTS: &str = "move all clients to one cluster, then run one of these \
                                     commands. Each one shows what it will remove and prompts for \
@@ -280,7 +281,7 @@ impl Names {
     }
 }
 
-/// The topics of a plan, as the summary of a pair names them.
+/// The topics of a plan, grouped as in the summary of a pair.
 #[derive(Default)]
 struct TopicLists {
     at_source: Vec<Arc<str>>,
@@ -327,7 +328,7 @@ impl TopicLists {
     }
 }
 
-/// Why a topic is refused that `mirror` copies in the other direction.
+/// Why a topic is rejected when `mirror` already replicates it in the other direction.
 pub fn mirror_loop(mirror: &str) -> String {
     format!(
         "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this \
@@ -344,7 +345,7 @@ mod tests {
     use crate::types::TopicId;
 
     #[test]
-    fn a_site_that_never_ran_gets_the_command_that_fits_its_file() {
+    fn the_suggested_run_command_has_a_site_flag_only_for_a_shared_config_file() {
         for (is_one_file, command) in [
             (true, ": truemirror run --site eu"),
             (false, ": truemirror run"),
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_names_the_active_cluster_and_the_topics_that_wait() {
+    fn the_status_shows_the_active_cluster_and_the_waiting_topics() {
         let names = Names {
             mirror: "m".into(),
             pair: "p".into(),

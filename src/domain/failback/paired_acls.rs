@@ -1,7 +1,8 @@
-//! The ACLs of a pair: the active side of a topic decides about them. Must not send requests.
+//! Computes the ACL changes for one mirror of a pair, where both mirrors sync ACLs in opposite
+//! directions. The cluster on which a topic is active is authoritative for that topic's ACLs.
 //!
-//! The mirrors record each selected ACL that both clusters have. So a recorded ACL that an active
-//! cluster lacks was revoked there.
+//! The mirrors record in the state topic each selected ACL that both clusters have. If a recorded
+//! ACL is missing on an active cluster, it must have been revoked there.
 
 use std::collections::BTreeSet;
 
@@ -25,8 +26,8 @@ impl PairedAcls {
         }
     }
 
-    /// Whether the source and the destination decide about an ACL. Each active cluster decides
-    /// about an ACL without a topic of the pair.
+    /// Whether the source and the destination are authoritative for an ACL. If it matches none of
+    /// the pair's topics, every cluster with active topics is.
     fn deciders(&self, rule: &AclRule) -> BySide<bool> {
         let covered = self.active_topics.covered_by(rule);
         if covered.source || covered.destination {
@@ -57,13 +58,13 @@ impl PairedAcls {
             let is_recorded = is_owned || (is_selected && self.theirs.contains(rule));
             let decides = self.deciders(rule);
 
-            // An ACL that the filter does not select any more can be an original, so only its
-            // record goes.
+            // An ACL that the filter no longer selects may be an original, so only its state record
+            // is deleted.
             if is_owned && !is_at_source && !(is_at_destination && is_selected) {
                 changes.forget.insert(rule.clone());
                 continue;
             }
-            // The source is the standby for this ACL, so its ACLs are copies and say nothing.
+            // The source is the standby for this ACL, so its ACLs are only copies.
             if !decides.source {
                 continue;
             }
@@ -76,7 +77,8 @@ impl PairedAcls {
                 (true, true) if !is_owned && !may_be_fence(rule) => {
                     changes.own.insert(rule.clone());
                 }
-                // The other mirror would take a record without its ACL for a revocation.
+                // The other mirror would mistake a recorded ACL that does not exist yet for a
+                // revoked one.
                 (true, false) if decides.destination && !is_recorded => {
                     changes.create.insert(rule.clone());
                 }
@@ -101,9 +103,10 @@ mod tests {
     use crate::access::acls::example_rule;
 
     #[test]
-    fn the_active_side_of_a_topic_grants_and_revokes() {
-        // At the source, at the destination, recorded by the pair; and the change for our topic,
-        // their topic and all topics.
+    fn acl_grants_and_revocations_follow_the_active_cluster_of_the_topic() {
+        // Whether the ACL is on the source, on the destination, and recorded by the reverse mirror;
+        // then the change for a topic that is active on the source, on the destination, and for
+        // `*`.
         for (facts, wanted) in [
             ([true, false, false], ["create own", "", "create"]),
             ([true, false, true], ["create own", "", ""]),

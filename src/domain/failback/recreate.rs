@@ -1,6 +1,9 @@
-//! Decides the steps to delete a destination topic that differs from its source, and to copy it
-//! again from the beginning; or to remove only the records that the source does not have. Must not
-//! delete anything.
+//! The state machine that repairs a destination topic that has diverged from its source. Depending
+//! on `on_divergence`, the topic is either deleted and mirrored again from the beginning, or
+//! truncated to the records that the source has. This file only picks the next step.
+//!
+//! An *owner* is a process that mirrors some of the topic's partitions. The *coordinator* is the
+//! process that runs the repair, and its *mark* is a flag in the topic's state record.
 //!
 //! ```text
 //! an owner     writes FAILED: topic X differs at offset n
@@ -10,10 +13,10 @@
 //! all owners   see that their records are about X, and write LOG_TRUNCATION
 //! ```
 //!
-//! The mark has the topic id. truemirror writes the mark first, and deletes only the topic with
-//! this id. So a new coordinator can continue at any step, and never deletes the new topic. Before
-//! the deletion all owners must stop their appends, because brokers accept a batch of an unknown
-//! producer for any topic of the same name.
+//! The mark contains the topic ID. truemirror writes the mark first, and deletes only the topic
+//! with that ID. A new coordinator can therefore continue at any step, and never deletes the new
+//! topic. All owners must stop appending before the deletion, because brokers accept a batch from
+//! an unknown producer for any topic of the same name.
 //!
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the
 //! coordinator removes the mark, and all owners compare both logs again.
@@ -32,7 +35,7 @@ pub enum OnDivergence {
     Fail,
     /// truemirror deletes the topic and copies it from the beginning.
     Recreate,
-    /// truemirror removes the records behind the last common offset, and goes on from there. See
+    /// truemirror truncates the log after the last common offset, and resumes from there. See
     /// [`takeover`](crate::takeover).
     Truncate,
 }
@@ -71,15 +74,15 @@ impl OnDivergence {
 /// The state of the repair of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair<'a> {
-    /// No obstacle is known.
+    /// Nothing is known to block the repair.
     Unhindered,
-    /// truemirror tries again until this obstacle is gone.
+    /// truemirror retries until this blocker is gone.
     Waits(&'a str),
-    /// An operator must remove this obstacle.
+    /// An operator must remove this blocker.
     GivenUp(&'a str),
 }
 
-/// The present policy and the present state of the repair of a topic.
+/// The current policy, and the current state of a topic's repair.
 #[derive(Clone, Copy, Debug)]
 pub struct PresentRepair<'a> {
     pub mirror: &'a str,
@@ -89,8 +92,8 @@ pub struct PresentRepair<'a> {
 }
 
 impl PresentRepair<'_> {
-    /// The reason of a partition with a divergence, as it must read now: the `recorded` difference,
-    /// the remedy of the present policy, and the present obstacle.
+    /// The up-to-date reason to show for a diverged partition: the `recorded` difference, the
+    /// remedy under the current policy, and the current blocker.
     pub fn reason(&self, recorded: Reason, divergence: Option<Divergence>) -> Reason {
         let mut reason = recorded.without_repair();
 
@@ -188,13 +191,13 @@ pub fn next(inputs: &Inputs<'_>) -> Next {
         }
         (None, _) => Next::Nothing,
         (Some(_), None) => Next::Create,
-        // The marked topic is gone. The topic with the name now is never deleted under the old
+        // The marked topic is gone. Its successor of the same name is never deleted under the old
         // mark.
         (Some(marked), Some(existing)) if marked != existing => Next::Take { topic_id: existing },
         (Some(topic_id), Some(_)) if !may_repair => Next::Withdraw { topic_id },
         (Some(topic_id), Some(_)) => {
-            // A deletion or a cut is safe only when no owner appends. That holds once each owner
-            // has recorded FAILED for the marked topic.
+            // Deleting or truncating is safe only when no owner is appending. That holds once every
+            // owner has recorded FAILED for the marked topic.
             let has_failed_for_mark = |value: &PartitionValue| {
                 divergence(value)
                     .is_some_and(|divergence| divergence.destination_topic_id == topic_id)
@@ -292,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_next_steps() {
+    fn the_next_repair_step_follows_the_policy_and_the_partition_states() {
         let mirroring = || in_state(PartitionState::Mirroring);
         let stopping = || in_state(PartitionState::Stopping);
         let differs = || all_of(&[mirroring(), failed(X, 7)]);
@@ -304,7 +307,7 @@ mod tests {
         };
         // (policy, desired, marked, there, partitions, next)
         let table = [
-            // Nobody has marked it.
+            // The topic is not marked.
             (Recreate, Mirroring, None, Some(X), differs(), begin),
             (Fail, Mirroring, None, Some(X), differs(), Next::Nothing),
             (Recreate, Paused, None, Some(X), differs(), Next::Nothing),
@@ -343,7 +346,7 @@ mod tests {
                 all_of(&[stopping(), failed(X, 7)]),
                 Next::Nothing,
             ),
-            // It is marked and there.
+            // The topic is marked, and still exists.
             (
                 Recreate,
                 Mirroring,
@@ -453,14 +456,14 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_begins_anew_when_its_topic_is_another_or_stays() {
-        // (divergence, the topic's id, as written down, begins anew)
+    fn a_failed_partition_restarts_when_its_topic_is_recreated_or_the_repair_ends() {
+        // (divergence, the topic's ID, the recorded ID, whether it restarts)
         let table = [
             (failed(X, 7), X, X, false),
             (failed(X, 7), Y, Y, true),
             (failed(X, -1), Y, Y, true),
             (failed(X, -1), X, X, true),
-            // The new one is written down, but has not been seen yet.
+            // The new topic is recorded, but the owner has not seen it yet.
             (failed(X, -1), X, Y, false),
             (failed(X, 7), X, Y, false),
             (failed(X, 7), NONE, Y, false),
@@ -479,7 +482,7 @@ mod tests {
     /// The coordinator crashes between any two steps, and owners react late. In the end there is a
     /// new topic, the old one was deleted once, and no owner had requests in flight at that time.
     #[test]
-    fn a_new_coordinator_finishes_a_begun_recreation() {
+    fn a_new_coordinator_finishes_an_interrupted_topic_recreation() {
         for crash_before in 0..6 {
             let mut partitions = all_of(&[in_state(PartitionState::Mirroring), failed(X, 7)]);
             let mut marked = None;

@@ -1,15 +1,16 @@
-//! Tells whether somebody has made a copy writable without truemirror, by the last resort of the
-//! runbook. Must not read configs.
+//! Detects a *release*: an operator has made a mirrored topic writable without truemirror, using
+//! the runbook's last-resort procedure.
 //!
-//! That procedure removes all held configs. A mirror of a pair therefore sets three of them on the
-//! topic itself, also where the default of the brokers has the same value. An administrator who
-//! changes a single config does not remove all three.
+//! That procedure removes all the config overrides that truemirror sets on a mirrored topic. A
+//! mirror in a pair therefore sets three of them explicitly, even if the broker default has the
+//! same value. These are the *signs*: an administrator who changes a single config does not remove
+//! all three.
 
 use std::sync::Arc;
 
 use crate::topics::desired::{ConfigChange, Values};
 
-/// The three configs whose loss is the sign of a release, with their held values.
+/// The three config overrides whose removal indicates a release.
 const SIGNS: [(&str, &str); 3] = [
     ("compression.type", "producer"),
     ("message.timestamp.type", "CreateTime"),
@@ -20,7 +21,7 @@ fn has(own: &Values, key: &str, value: &str) -> bool {
     own.get(key).is_some_and(|set_value| **set_value == *value)
 }
 
-/// The configs to set on a copy with these `own` configs, so that a release shows.
+/// The configs to add to a topic that has the configs `own`, so that a release can be detected.
 pub fn missing_signs(own: &Values) -> impl Iterator<Item = (Arc<str>, Arc<str>)> {
     let missing = SIGNS
         .into_iter()
@@ -28,8 +29,8 @@ pub fn missing_signs(own: &Values) -> impl Iterator<Item = (Arc<str>, Arc<str>)>
     missing.map(|(key, value)| (key.into(), value.into()))
 }
 
-/// True if a copy that had the signs has lost them. `restored` are the values that a stop would
-/// give it. The procedure sets these values too, so a sign with such a value says nothing.
+/// True if a topic that had the signs has lost them. `restored` has the values that a switch or
+/// failover would set. The manual procedure sets them too, so a sign with such a value is ignored.
 pub fn is_released(own: &Values, restored: &[ConfigChange]) -> bool {
     let is_restored = |key: &str, value: &str| {
         restored.iter().any(|(restored_key, restored_value)| {
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_loss_of_all_signs_is_a_release() {
+    fn a_manual_release_is_detected_only_if_all_three_overrides_are_removed() {
         let [compression, timestamps, bytes] = SIGNS;
         let rows: [(&[_], &[_], bool); 6] = [
             (&SIGNS, &[], false),

@@ -1,5 +1,6 @@
-//! Decides whether truemirror may remove records by itself: only those of a stale standby, and only
-//! once. Must not read a log.
+//! Guards against an automatic repair that would destroy data. A repair removes the records that
+//! only the destination has. truemirror may do that without an operator only on a stale standby,
+//! and only once: not on a topic that clients still write to, or that is the original.
 
 use crate::side::BySide;
 
@@ -10,12 +11,11 @@ pub struct Difference {
     pub offset: i64,
     /// A client has written the record at this offset.
     pub is_of_client: bool,
-    /// The end of the partition when the copy began; `None` if the logs have differed from the
-    /// start.
+    /// The partition's end offset when mirroring began; `None` if the logs differed from the start.
     pub adopted_below: Option<i64>,
-    /// The end of the partition after an earlier repair in this turn.
+    /// The partition's end offset after an earlier repair, since mirroring in this direction began.
     pub repaired_end: Option<i64>,
-    /// The offsets of this topic that the first copy of the pair never got.
+    /// The number of offsets in this topic that the reverse mirror's initial copy never received.
     pub never_copied: i64,
 }
 
@@ -35,30 +35,30 @@ pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
     )
 }
 
-/// Why a topic stays until an operator decides.
+/// Why a topic is not repaired until an operator decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restraint {
     /// Clients are writing to the destination topic.
     Written,
     /// A client has written to it again since its last repair.
     WrittenAgain,
-    /// No command has made the topic a standby.
+    /// No switch or failover has made the destination the standby for this topic.
     NoCommand,
-    /// The destination topic is the original, and the first copy never got so many of its offsets.
+    /// The destination topic is the original, and its initial copy is missing this many offsets.
     Original(i64),
 }
 
 impl Difference {
-    /// Why these records must stay; `None` if these facts do not speak against a repair.
+    /// Why these records must be kept; `None` if these facts allow a repair.
     pub fn restraint(self) -> Option<Restraint> {
         // The source began as an incomplete copy of this topic, so a repair would remove the only
-        // instance of the records that it never got.
+        // instance of the records that it never received.
         let is_first_comparison = self.adopted_below.or(self.repaired_end).is_none();
         if self.never_copied > 0 && is_first_comparison {
             return Some(Restraint::Original(self.never_copied));
         }
 
-        // The last repair has removed the stale records. A client's record behind it shows that
+        // The last repair removed the stale records. A client's record after that point shows that
         // clients still use this topic.
         let is_behind_repair = self.repaired_end.is_some_and(|end| self.offset >= end);
         (self.is_of_client && is_behind_repair).then_some(Restraint::WrittenAgain)
@@ -66,7 +66,7 @@ impl Difference {
 }
 
 impl Restraint {
-    /// The cause, and the command that goes on.
+    /// The cause, and the command that lets the repair continue.
     pub fn words(self) -> String {
         let cause = match self {
             Self::Written => "clients are writing to the destination topic",
@@ -107,7 +107,7 @@ mod tests {
             (true, Some(0), None, 0, None),
             (true, None, None, 3, Some(Original(3))),
             (true, None, Some(5), 0, Some(WrittenAgain)),
-            // The second cut of one repair, and a source that loses its tail again.
+            // The second truncation of one repair, and a source that loses its tail again.
             (true, None, Some(6), 3, None),
             (false, Some(0), Some(0), 0, None),
         ] {

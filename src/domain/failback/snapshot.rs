@@ -1,8 +1,9 @@
-//! The facts about both sites of a pair at one moment, as they were read. Must not interpret them:
-//! `planner` does.
+//! The input of `planner`, which decides which cluster of a pair is active: the raw facts about
+//! both sites at one moment, from their topic listings and state topics.
 //!
-//! A snapshot is taken for one mirror. The state topic at its destination has the records of this
-//! mirror, and the state topic at its source has the records of its pair.
+//! A snapshot is taken from the viewpoint of one mirror. The destination's state topic has this
+//! mirror's records, and the source's has those of the reverse mirror. A *command* is a switch or
+//! failover, and a *turn* is a period in which one mirror replicates a topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,24 +14,26 @@ use crate::state_topic::values::{MirrorValue, TopicValue};
 use crate::topics::ending::is_gone;
 use crate::types::TopicId;
 
-/// The other half of a pair, as the source's state topic shows it.
+/// How the reverse mirror relates to this one, according to the source's state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Link {
-    /// The source's state topic is not read, so all of its records are unknown.
+    /// The source's state topic has not been read, so all of its records are unknown.
     Unreadable,
-    /// The source has no state topic, or no record of the pair.
+    /// The source has no state topic, or no record of the reverse mirror.
     NeverRan,
-    /// The pair does not name this mirror. The mirror then begins once, as a way back by hand.
+    /// The reverse mirror does not name this one as its pair. This mirror then starts only once, as
+    /// a manual failback.
     OneSided,
     /// Both mirrors name each other.
     Mutual,
-    /// The pair does not copy from this destination. The mirror then works as if it had no pair.
+    /// The other site does not mirror from this destination. This mirror then works as if it had no
+    /// pair.
     OtherCluster,
 }
 
 impl Link {
-    /// The link of `mirror` to a pair with this record. `destination` is the cluster id of the
-    /// mirror's destination.
+    /// The link between `mirror` and the reverse mirror with the record `pair`. `destination` is
+    /// the cluster ID of the mirror's destination.
     pub fn of(mirror: &str, destination: Option<&str>, pair: Option<&MirrorValue>) -> Self {
         let Some(pair) = pair else {
             return Self::NeverRan;
@@ -46,7 +49,7 @@ impl Link {
         }
     }
 
-    /// True if the pair numbers its turns and records its commands, or will do so when it runs.
+    /// True if the reverse mirror numbers its turns and records its commands, or will once it runs.
     pub fn counts_turns(self) -> bool {
         matches!(self, Self::Mutual | Self::NeverRan)
     }
@@ -108,8 +111,8 @@ pub struct Site {
 }
 
 impl Site {
-    /// True if the record belongs to an earlier topic of this name, or does not know the listed
-    /// one. It cannot carry a command then.
+    /// True if the record belongs to an earlier topic of this name, or does not have the listed
+    /// topic's ID. It cannot carry a command in that case.
     pub fn has_unrecorded_topic(&self) -> bool {
         let listed = self.log.id().filter(|id| !id.is_zero());
         let recorded = self
@@ -153,7 +156,7 @@ pub struct TopicFacts {
     /// The mirror selects the name, and a listing has it.
     pub is_selected: bool,
     pub held_configs: HeldConfigs,
-    /// `truemirror start` has begun this turn.
+    /// `truemirror start` began this turn.
     pub is_chosen: bool,
     /// The topic has a [permit](crate::state_topic::permit::Permit) at the destination.
     pub has_permit: bool,
@@ -168,9 +171,9 @@ pub struct TopicFacts {
 pub enum Direction {
     Source,
     Destination,
-    /// Both sites have taken over, and neither knew of the other's command.
+    /// Both clusters were made active, and neither site knew of the other's command.
     Conflict,
-    /// No command says it.
+    /// No command has set a direction.
     #[default]
     Open,
 }
@@ -199,10 +202,11 @@ impl Direction {
 pub struct Snapshot {
     pub link: Link,
     pub topics: BTreeMap<Arc<str>, TopicFacts>,
-    /// The records of both sites about new topics.
+    /// The command records of both sites for future topics.
     pub source_commands: Option<Commands>,
     pub destination_commands: Option<Commands>,
-    /// The cluster that clients use at the first start. Only the single file of a pair says it.
+    /// The cluster that clients use at the first start. Only a configuration file that describes
+    /// both sites names it.
     pub first_active: Direction,
     /// The mirror runs a switch of all topics that has not stopped them yet.
     pub is_switching_all: bool,
@@ -238,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_needs_the_name_and_the_cluster() {
+    fn mirrors_form_a_pair_only_if_the_mirror_name_and_cluster_id_match() {
         let pair = |source: &str, pair: Option<&str>| MirrorValue {
             source_cluster_id: source.into(),
             pair: pair.map(Arc::from),

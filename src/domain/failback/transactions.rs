@@ -1,9 +1,9 @@
-//! Decides whether the transactions at the destination allow a repair of a topic. Must not send a
-//! request.
+//! Decides whether a diverged destination topic can be repaired (recreated or truncated) now, or
+//! has to wait for open transactions.
 //!
-//! A coordinator ends a transaction by writing a marker into each partition that the producer has
-//! added, also if the producer wrote no record there. It addresses the partition by name. After a
-//! recreation or a cut the marker would take an offset of the new copy.
+//! A transaction coordinator ends a transaction by writing a marker to each partition that the
+//! producer added, even if it wrote no record there. It addresses the partition by name, so after a
+//! repair the marker would occupy an offset that the mirror needs.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub struct UndecidedRecords {
     pub start_offset: i64,
 }
 
-/// The answer to whether a topic may be repaired now.
+/// Whether open transactions prevent a repair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transactions {
     /// No marker is missing.
@@ -39,7 +39,7 @@ pub enum Transactions {
     Unlisted(Vec<UndecidedRecords>),
 }
 
-/// Judges the transactions of `topic`. `pending` has the markers of all topics.
+/// Assesses the transactions of `topic`. `pending` has the markers of all topics.
 pub fn judge(
     topic: &str,
     pending: &[PendingMarker],
@@ -60,8 +60,8 @@ pub fn judge(
         return Transactions::Unlisted(unlisted);
     }
 
-    // Brokers list in any order. The lowest keeps the reason in the state topic the same from one
-    // try to the next.
+    // Brokers list transactions in any order. Picking the lowest keeps the recorded reason stable
+    // across retries.
     let of_topic = pending
         .iter()
         .filter(|marker| *marker.partition.topic == *topic);
@@ -80,8 +80,8 @@ pub struct RecordedFailure {
 }
 
 impl RecordedFailure {
-    /// If the policy repairs, an open transaction goes to the repair too: it waits for the end, and
-    /// then compares both logs again.
+    /// If the policy repairs topics, the repair also handles an open transaction: it waits for it
+    /// to end, and then compares both logs again.
     pub fn of(failure: &AlignFailure, policy: OnDivergence) -> Self {
         match *failure {
             AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => {
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_transaction_needs_an_operator_only_without_a_repair() {
+    fn an_open_transaction_needs_an_operator_only_if_repair_is_disabled() {
         let undecided = AlignFailure::Undecided {
             last_stable_offset: 7,
         };
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_waits_for_each_marker_and_names_the_transactions_that_get_none() {
+    fn a_repair_waits_for_open_transactions_and_reports_hanging_ones() {
         let open = Transactions::Open(marker(1, "t", 0));
         let hanging = Transactions::Unlisted(vec![records(1, 0)]);
 

@@ -1,5 +1,6 @@
-//! Topics and partitions that the source added shortly before a stop: decides whether the stop
-//! waits for them, and how long. Must not list a cluster.
+//! Handles topics and partitions that were added on the source shortly before a *stop*, the step of
+//! a switch or failover that ends mirroring and makes the copies writable. It decides whether the
+//! stop waits until they are mirrored too, and for how long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +10,13 @@ use crate::failover::source_liveness::{RECORDS, SILENT};
 use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::Addition;
 
-/// A source whose listings fail is gone after this time without any response.
+/// A source whose metadata requests fail counts as down after this long without any response.
 pub const UNHEARD: Duration = Duration::from_secs(1);
 
 /// The result of listing the source for a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listing {
-    /// The number of partitions of each topic that the mirror has or would begin with.
+    /// The partition count of each topic that the mirror replicates, or is about to.
     Topics(BTreeMap<Arc<str>, i32>),
     /// The listing is late or has failed. The source may be alive.
     Unknown,
@@ -56,15 +57,16 @@ pub struct Wait {
     pub unheard: Option<Duration>,
     /// Listings of the source that have failed in a row since the stop.
     pub failed_listings: u32,
-    /// The source has answered the command, before this process saw the stop.
+    /// The source responded while the command was handled, before this process saw the stop.
     pub has_answered_command: bool,
     /// An operator has ended the wait for the source.
     pub is_abandoned: bool,
 }
 
 impl Wait {
-    /// Why the stop must go on without the new partitions; `None` while it waits. A single failed
-    /// request proves nothing, and a source that has answered during the stop gets the full wait.
+    /// Why the stop must continue without the new partitions; `None` while it waits. A single
+    /// failed request proves nothing, and a source that has responded during the stop gets the full
+    /// timeout.
     pub fn is_over(self) -> Option<&'static str> {
         let unheard = self.unheard.unwrap_or(Duration::MAX);
         let has_answered = self.has_answered_command || unheard < self.lasted;
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stop_waits_for_partitions_whose_copy_has_not_begun() {
+    fn a_stop_waits_for_partitions_that_have_not_started_mirroring() {
         let listed = Listing::Topics([("t".into(), 2)].into());
         for (listing, second, waits) in [
             (&listed, Mirroring, false),
@@ -107,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_ends_with_the_source_or_after_a_minute() {
+    fn the_wait_for_new_partitions_ends_if_the_source_is_down_or_after_a_minute() {
         for (lasted, unheard, failed_listings, is_over) in [
             (0, None, 5, false),
             (2, None, 1, false),

@@ -1,5 +1,9 @@
-//! Decides how to prove that a copy agrees with its source up to an offset. Equal ends are no
-//! proof: a source can lose its tail, and clients can write to either log. Must not read a log.
+//! Decides how to prove that a mirrored partition matches its source up to some offset, so that the
+//! loss of a failover can be bounded. Equal end offsets are no proof: a source can lose its tail,
+//! and clients can write to either log. The caller reads the logs.
+//!
+//! A *turn* is an uninterrupted period of mirroring in one direction, which a switch or failover
+//! ends.
 
 use crate::side::BySide;
 use crate::state_topic::state::PartitionState;
@@ -7,9 +11,9 @@ use crate::state_topic::turn::History;
 use crate::state_topic::values::PartitionValue;
 use crate::types::{LeaderEpoch, TopicId};
 
-/// True if the mirror is in a turn between these topics. Only it has written the end of the copy
-/// then, so an equal last record stands for all records before it. Between two turns, clients and
-/// repairs can leave equal records behind different ones.
+/// True if the mirror is in a turn between these topics. Only the mirror has then written the end
+/// of the copy, so if the last records match, all earlier ones do. Between two turns, clients and
+/// repairs can leave matching records after different ones.
 pub fn is_in_turn(state: &PartitionValue, own_turn: Option<History>, ids: BySide<TopicId>) -> bool {
     use PartitionState::{EpochFencing, Mirroring, Paused, Pausing};
 
@@ -48,13 +52,13 @@ pub struct AgreementLimits {
 }
 
 impl AgreementLimits {
-    /// The offsets up to which both logs may agree, the highest first. The first offset in front of
-    /// which both logs have the same record counts.
+    /// The offsets up to which both logs may match, highest first. The caller takes the first one
+    /// whose preceding record is the same in both logs.
     pub fn candidates(self, state: &PartitionValue) -> Vec<i64> {
         let differs_from = state.divergence.map(|divergence| divergence.offset);
         let highest = match differs_from {
             Some(offset) if offset >= 0 => offset,
-            // The logs can differ anywhere, also in front of equal records.
+            // The logs can differ anywhere, even before matching records.
             None if state.has_failed_for_good() => return Vec::new(),
             _ if self.is_in_turn => self.overlap_end,
             _ => self.recorded_end,
@@ -82,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_running_turn_between_the_present_topics_names_an_epoch() {
+    fn the_leader_epoch_is_trusted_only_while_mirroring_between_the_same_topics() {
         use PartitionState::{Mirroring, Paused};
 
         let ids = BySide {
@@ -108,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn no_candidate_lies_behind_a_known_difference_or_between_two_turns() {
+    fn logs_are_not_assumed_to_match_past_a_divergence_or_a_stop() {
         let failed = |differs_from: Option<i64>| PartitionValue {
             retry_attempt: -1,
             divergence: differs_from.map(|offset| Divergence {

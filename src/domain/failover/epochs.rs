@@ -1,15 +1,17 @@
-//! Raises the leader epoch of a copy above that of its source: the epoch that is needed, and the
-//! next election. Must not send requests.
+//! Plans the leader elections that raise a mirrored partition's leader epoch above the source's, so
+//! that running consumers can move to the destination without skipping records. The caller sends
+//! the requests.
 //!
-//! A consumer that meets a new leader sends the epoch of its last record, and goes back to the
-//! offset at which the next higher epoch begins (KIP-320). If the leader has no higher epoch, the
-//! consumer stays ahead of the copy and skips new records, or resets its offset. An epoch above the
-//! source's that begins at the end of the copy sends it there. It goes back further if the copy has
-//! a record with a higher epoch than the consumer's: then it repeats records, but skips none.
+//! A consumer that finds a new leader sends the epoch of its last record, and rewinds to the offset
+//! at which the next higher epoch begins (KIP-320). If the leader has no higher epoch, the consumer
+//! stays ahead of the copy and skips new records, or resets its offset. An epoch that is above the
+//! source's and begins at the end of the copy sends it exactly there. It rewinds further if the
+//! copy has a record with a higher epoch than the consumer's: it then reprocesses records, but
+//! skips none.
 //!
 //! A KRaft controller raises an epoch only for a new leader or a removed replica, and elects only
-//! the first replica on request. So another replica comes first, is elected, and gives the
-//! partition back.
+//! the preferred replica on request. So another replica is made the preferred one and elected, and
+//! then leadership is moved back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,20 +21,20 @@ use crate::names::abridged;
 use crate::state_topic::leader_epochs::Origin;
 use crate::types::{BrokerId, LeaderEpoch};
 
-/// Elections that a silent source may have had after its last response. Each dying broker causes
-/// one.
+/// The number of elections that an unreachable source may have had since its last response. Each
+/// failing broker causes one.
 const UNSEEN: i32 = 4;
 
-/// No epoch rises by more. Each step is a record in the metadata log of the destination.
+/// The maximum increase of an epoch. Each step is a record in the destination's metadata log.
 const MOST_STEPS: i32 = 10_000;
 
-/// The steps of all partitions whose elections are requested together.
+/// The maximum number of steps in one election request, across all partitions.
 const STEPS_OF_A_REQUEST: usize = 100_000;
 
-/// The steps of one partition in such a request.
+/// The maximum number of steps for one partition in such a request.
 const STEPS_OF_AN_ELECTION: usize = 1_000;
 
-/// No election raises an epoch after this time.
+/// The time limit for raising epochs.
 pub const RAISING_LIMIT: Duration = Duration::from_secs(15);
 
 /// A partition of the destination, as the metadata shows it.
@@ -63,7 +65,7 @@ pub enum Obstacle {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
     pub order: Vec<BrokerId>,
-    /// The epoch should rise by so much.
+    /// The intended increase of the epoch.
     pub steps: i32,
 }
 
@@ -90,14 +92,15 @@ impl Leadership {
         }
     }
 
-    /// False if somebody has moved the partition to other brokers. Its order is theirs then.
+    /// False if someone has reassigned the partition to other brokers. Its replica order is then
+    /// left alone.
     pub fn has_brokers_of(&self, origin: &Origin) -> bool {
         self.replicas.len() == origin.replicas.len()
             && origin.replicas.iter().all(|id| self.replicas.contains(id))
     }
 
-    /// The next election on the way to the `needed` epoch and back to the first leader. Without
-    /// `needed`, only the way back.
+    /// The next election toward the `needed` epoch and back to the original leader. Without
+    /// `needed`, it only restores that leader.
     pub fn next(&self, origin: &Origin, needed: Option<LeaderEpoch>) -> Option<Election> {
         let leader = self.leader?;
         if !self.has_brokers_of(origin) {
@@ -111,7 +114,7 @@ impl Leadership {
             (origin.leader, steps)
         } else if steps > 0 {
             let follower = origin.replicas.iter().copied().find(may_lead)?;
-            // The election that gives the partition back is the last step.
+            // The election that restores the original leader is the last step.
             (follower, steps.saturating_sub(1))
         } else {
             return None;
@@ -126,9 +129,9 @@ impl Leadership {
 }
 
 impl Election {
-    /// How often a request names the partition, if so many `elections` go together. A KRaft
-    /// controller decides all entries of a request from the state before it, so each entry raises
-    /// the epoch. A controller that counts them once needs more requests.
+    /// How many times to list the partition in a request with this many `elections`. A KRaft
+    /// controller evaluates all entries against the state before the request, so each entry raises
+    /// the epoch. A controller that deduplicates them needs more requests.
     pub fn entries(&self, elections: usize) -> usize {
         let share = STEPS_OF_A_REQUEST.checked_div(elections).unwrap_or(1);
         let steps = usize::try_from(self.steps).unwrap_or(1);
@@ -136,8 +139,8 @@ impl Election {
     }
 }
 
-/// The epochs of a source topic for its record. `seen` has an entry for each partition, negative if
-/// the source did not show it.
+/// The leader epochs of a source topic to store in the state topic. `seen` has an entry for each
+/// partition, negative if the source did not report it.
 pub fn to_record(
     recorded: &[LeaderEpoch],
     seen: impl Iterator<Item = LeaderEpoch>,
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn elections_reach_the_epoch_and_end_at_the_first_leader() {
+    fn elections_reach_the_target_epoch_and_restore_the_original_leader() {
         for counts_entries in [true, false] {
             for (leader, epoch, wanted) in [(1, 0, 1), (1, 0, 8), (3, 2, 7), (2, 0, 2_500)] {
                 let mut now = shown(leader, epoch, &[1, 2, 3], &[1, 2, 3]);
@@ -241,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_in_sync_is_elected_and_a_moved_partition_is_left_alone() {
+    fn only_in_sync_replicas_are_elected_and_reassigned_partitions_are_skipped() {
         let all = [1, 2, 3];
         for (now, wanted, expected) in [
             (shown(1, 5, &all, &all), Some(5), None),
@@ -263,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_partition_below_the_needed_epoch_has_an_obstacle() {
+    fn only_a_partition_below_the_target_epoch_reports_a_blocker() {
         for (now, source, expected) in [
             (shown(1, 3, &[1], &[1]), 2, None),
             (shown(1, 2, &[1], &[1]), 2, Some(Obstacle::OneReplica)),
@@ -283,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_keeps_epochs_that_the_source_does_not_show() {
+    fn recorded_epochs_are_kept_if_the_source_does_not_report_them() {
         let recorded = [3, 4].map(LeaderEpoch);
         let seen = [5, -1, 0, -1].map(LeaderEpoch).into_iter();
         assert_eq!(to_record(&recorded, seen), [5, 4].map(LeaderEpoch));

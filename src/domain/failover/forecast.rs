@@ -1,5 +1,6 @@
-//! Forecasts the loss of a failover if the source died now: counts the records that only the source
-//! has. Must not send requests.
+//! Estimates the cost of a failover if the source failed right now: the records that have not been
+//! mirrored, the records that consumer groups would reprocess, and the time until the destination
+//! is writable. The caller reads the logs and offsets.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,24 +29,24 @@ pub struct Forecast {
 /// destination is healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StopTime {
-    /// If the hosts of the source refuse connections.
+    /// If the source's hosts reject connections.
     pub refused: Duration,
-    /// If the source says nothing.
+    /// If the source does not respond at all.
     pub silent: Duration,
 }
 
 impl StopTime {
-    /// The waits follow from the rules of a stop. The work is an allowance, not a measurement of
-    /// this destination.
+    /// The waits follow from the timeouts of a stop. The time for the work itself is a fixed
+    /// allowance, not a measurement of this destination.
     pub fn of(partitions: usize, long_poll: Duration) -> Self {
         const WORK: Duration = Duration::from_secs(1);
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
-        // The stop gives up a silent source only at the end of a request.
+        // The stop gives up on an unresponsive source only when a request ends.
         const LAST_REQUEST: Duration = Duration::from_secs(2);
 
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
-        // The listing and the last round of groups wait for a new connection, also if the source
-        // has refused the last one.
+        // The topic listing and the final offset sync wait for a new connection, even if the source
+        // rejected the last one.
         let common_time = long_poll
             .saturating_add(LISTING_WAIT + GROUPS_WAIT + WORK)
             .saturating_add(work);
@@ -62,7 +63,8 @@ pub struct Uncopied {
     /// Records that consumers of the source see, or will see when the open transactions before them
     /// end.
     pub records: Count,
-    /// Timestamp of the oldest of them behind an open transaction, in milliseconds since 1970.
+    /// Timestamp of the oldest of them that an open transaction holds back, in milliseconds since
+    /// 1970.
     pub waiting_since_ms: Option<i64>,
     /// The open transactions; `None` if unknown. Their own records are not part of `records`:
     /// nobody has committed them.
@@ -95,9 +97,9 @@ pub struct Repeat {
 /// A number of records that is known, limited or unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
-    /// The number is not lower.
+    /// The lower bound.
     pub least: i64,
-    /// The number is not higher; `None` if unknown.
+    /// The upper bound; `None` if unknown.
     pub most: Option<i64>,
 }
 
@@ -124,7 +126,7 @@ impl Count {
         }
     }
 
-    /// True if the number is surely not above `limit`.
+    /// True if the number is known not to exceed `limit`.
     pub fn is_within(self, limit: u64) -> bool {
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         self.most.is_some_and(|most| most <= limit)
@@ -154,9 +156,9 @@ impl fmt::Display for Count {
     }
 }
 
-/// The number of offsets that a group would read again after a failover. `source` and `destination`
-/// are its committed offsets there, and `destination_end` is the end of the copy: records behind it
-/// are missing and not repeated.
+/// The number of offsets that a group would reprocess after a failover. `source` and `destination`
+/// are its committed offsets, and `destination_end` is the end of the copy: later records are lost
+/// rather than reprocessed.
 pub fn repeated(source: i64, destination: i64, destination_end: i64) -> i64 {
     source
         .min(destination_end)
@@ -164,7 +166,7 @@ pub fn repeated(source: i64, destination: i64, destination_end: i64) -> i64 {
         .max(0)
 }
 
-/// One batch behind the copy.
+/// A source batch that has not been mirrored completely.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch {
     /// The producer.
@@ -173,13 +175,13 @@ pub struct Batch {
     pub transactional: bool,
     /// For the batch that ends a transaction: true if it aborts the transaction.
     pub aborts: Option<bool>,
-    /// Its records behind the copy; 0 for control batches.
+    /// The number of its unmirrored records; 0 for control batches.
     pub records: i64,
     /// Offset and timestamp of the first of these records.
     pub first: Option<(i64, i64)>,
 }
 
-/// Counts the records behind the copy, from the end of the copy to the source's high watermark.
+/// Counts the unmirrored records, from the end of the copy to the source's high watermark.
 #[derive(Debug)]
 pub struct Tail {
     last_stable_offset: i64,
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn only_visible_and_undecided_records_count_as_missing() {
+    fn the_loss_excludes_aborted_records_and_lists_open_transactions_separately() {
         let mut tail = Tail::new(30);
         for batch in [
             // Began before the end of the copy: only its rest is missing.
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_is_as_certain_as_its_parts() {
+    fn summing_record_counts_keeps_their_lower_and_upper_bounds() {
         let ten = Count::exactly(10);
         let some = Count::up_to(5);
         let unknown = Count::UNKNOWN;
@@ -339,13 +341,13 @@ mod tests {
     }
 
     #[test]
-    fn a_group_repeats_the_records_read_since_its_offset_was_copied() {
+    fn a_group_reprocesses_the_records_read_since_its_offset_was_synced() {
         for (source, destination, end, wanted) in [
             (90, 90, 100, 0),
             (90, 70, 100, 20),
             // The rest of what it has read is missing.
             (90, 70, 80, 10),
-            // Somebody has read on at the destination.
+            // The group has read further on the destination.
             (90, 95, 100, 0),
         ] {
             assert_eq!(repeated(source, destination, end), wanted);

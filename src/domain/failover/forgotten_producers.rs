@@ -1,9 +1,11 @@
-//! Decides which records at the source of a stopped topic come from forgotten producers. Must not
-//! send requests.
+//! Detects producers that still write to the old cluster after a switch or failover. For one day
+//! after mirroring of a topic has stopped, a *watch* periodically checks the source's logs for new
+//! records. This file decides which offsets to read and counts the results; the caller sends the
+//! requests.
 //!
-//! The ends of the logs at the first look after the stop are the baseline. So records that the stop
-//! left behind are no alarm. Behind the baseline every record counts, unless its batch has a
-//! producer id of truemirror. A transaction marker is no record.
+//! The log end offsets at the first check after the stop are the baseline, so records that the stop
+//! left unmirrored raise no alarm. After the baseline every record counts, unless its batch has one
+//! of truemirror's producer IDs. Transaction markers do not count.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,13 +21,13 @@ use crate::types::{ProducerId, TopicId};
 /// How long a watch lasts.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The clocks of two coordinators may differ by so many milliseconds.
+/// The tolerated clock skew between two coordinators, in milliseconds.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
-/// The most producers that a watch names.
+/// The maximum number of producers that a watch lists.
 const NAMED_PRODUCERS: usize = 5;
 
-/// The watch at `now_ms`. This process has run it for `watched`, by a clock that nobody can set.
+/// The state of the watch at `now_ms`. This process has run it for `watched`, by a monotonic clock.
 pub fn aged(recorded: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
     let mut watch = recorded.cloned().unwrap_or_default();
     if recorded.is_none() || watch.began_ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
@@ -39,11 +41,11 @@ pub fn aged(recorded: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> S
     watch
 }
 
-/// The source lists the topic with this id and so many partitions. All records of a new partition
-/// or a new topic came after the stop.
+/// Updates the watch with the topic ID and partition count that the source reports. All records in
+/// a new partition or topic were written after the stop.
 pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     let is_first = watch.partitions.is_empty();
-    // The counted records went with the earlier topic of this name.
+    // The counted records were deleted along with the earlier topic of this name.
     if compare_topic_ids(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
         watch.partitions.clear();
     }
@@ -55,8 +57,8 @@ pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     watch.partitions.resize(count, added);
 }
 
-/// The source topic is deleted, and its records with it. The watch goes on: a producer can create
-/// the topic again.
+/// The source topic was deleted, and its records with it. The watch continues, because a producer
+/// can create the topic again.
 pub fn deleted(watch: &mut SourceWatch) {
     for partition in &mut watch.partitions {
         *partition = WatchedPartition::at(partition.end);
@@ -73,21 +75,21 @@ pub fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) 
 /// What a later mirror does with a partition that this mirror has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Successor {
-    /// The state topics show none. A way back can exist all the same.
+    /// The state topics show no later mirror, although a reverse mirror may still exist.
     Unseen,
-    /// A way back has compared both logs and copies. It notices a record of another writer only at
-    /// its next append.
+    /// A reverse mirror has compared both logs and is replicating. It notices another writer's
+    /// record only at its next append.
     Mirrors,
-    /// A way back does not copy now. Both logs are equal below this offset.
+    /// A reverse mirror exists, but is not replicating. Both logs are identical below this offset.
     Stands(i64),
-    /// Producers belong at the source again: a way back was stopped there, or another mirror copies
-    /// from there.
+    /// Producers are supposed to use the source again: the topic has failed back, or another mirror
+    /// replicates from there.
     HasReturned,
 }
 
 impl Successor {
-    /// `newest` is the newest turn in both state topics. `state` is the partition in the state
-    /// topic of the source.
+    /// `newest` is the latest period of mirroring in either state topic. `state` is the partition's
+    /// state on the source.
     pub fn of(newest: Option<AuthoredTurn>, state: Option<&PartitionValue>) -> Self {
         let Some(AuthoredTurn { history, author }) = newest else {
             return Self::Unseen;
@@ -96,7 +98,7 @@ impl Successor {
         match (author, history.log_end, state) {
             (Author::Another, None, _) => Self::HasReturned,
             (Author::Itself | Author::Another, ..) => Self::Unseen,
-            // A partition without a turn of its own has this stand-in.
+            // This is the placeholder for a partition that was never mirrored.
             (Author::Reverse, Some(0), _) if history.round == 1 => Self::Unseen,
             (Author::Reverse, Some(_), _) => Self::HasReturned,
             (Author::Reverse, None, Some(value)) if value.state == PartitionState::Mirroring => {
@@ -113,23 +115,23 @@ impl Successor {
     }
 }
 
-/// The reads that one partition needs.
+/// One check of a partition: which offsets to read, and how to interpret them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Look {
-    /// The partition after the look, without the results of the reads.
+    /// The partition's state after the check, before the results of the reads are applied.
     next: WatchedPartition,
     /// The offsets to count.
     pub range: Range<i64>,
-    /// The range lies below the baseline, so its records are no alarm.
+    /// The range is below the baseline, so its records raise no alarm.
     pub is_old_tail: bool,
-    /// A way back copies, and no record is counted. If the last batch of the range is a copy, the
-    /// range needs no further read.
+    /// A reverse mirror is replicating, and no record has been counted. If the last batch in the
+    /// range was mirrored, the range needs no further read.
     pub expects_copies: bool,
 }
 
 impl Look {
-    /// The look at a log that ends at `end`. `tail_start` is the end of the copy, if the source was
-    /// silent at the stop.
+    /// Plans the check of a log that ends at `end`. `tail_start` is the end of the copy, if the
+    /// source was unreachable during the stop.
     pub fn new(
         watched: WatchedPartition,
         end: i64,
@@ -161,8 +163,8 @@ impl Look {
         }
     }
 
-    /// The offsets from the first counted record on. If a copy stands at their start, a way back
-    /// has removed the counted records.
+    /// The offsets from the first counted record on. If the first of them is now a mirrored record,
+    /// a failback has removed the counted records.
     pub fn counted(&self) -> Option<Range<i64>> {
         (self.next.records > 0).then_some(self.next.first_offset..self.next.end)
     }
@@ -170,8 +172,8 @@ impl Look {
     /// The partition after the reads.
     pub fn result(&self, sample: &Sample) -> WatchedPartition {
         if self.expects_copies && sample.late().next().is_none() {
-            // The end stays, because this view of the way back can be older than a record of
-            // another writer below the last copy.
+            // Keep the old end: our view of the reverse mirror may predate another writer's record
+            // below the last mirrored one.
             return WatchedPartition::at(self.range.start);
         }
 
@@ -214,13 +216,14 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// The batches with records of other writers than truemirror.
+    /// The batches with records that truemirror did not write.
     pub fn late(&self) -> impl Iterator<Item = &Written> {
         let batches = self.head.iter().chain(&self.tail);
         batches.filter(|batch| batch.records > 0 && !is_of_truemirror(batch.producer_id))
     }
 
-    /// The records of other writers. Unread offsets count, unless a copy borders on them.
+    /// The number of records from other writers. Unread offsets count too, unless they are next to
+    /// a mirrored batch.
     pub fn records(&self) -> i64 {
         let counts = self.late().map(|batch| batch.records);
         let read_records = counts.fold(0, i64::saturating_add);
@@ -285,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_begins_where_the_last_one_ended() {
+    fn a_round_resumes_at_the_log_where_the_last_one_ended() {
         for (first, expected) in [
             (None, [1, 3, 5]),
             (Some(3), [3, 5, 1]),
@@ -299,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_lasts_a_day_whatever_the_clock_says() {
+    fn the_late_write_watch_ends_after_a_day_even_if_the_clock_jumps() {
         assert_eq!(aged(None, 7, Duration::ZERO).began_ms, 7);
         for (began_ms, now_ms, watched, expected) in [
             (5, DAY_MS + 4, Duration::ZERO, (5, false)),
@@ -318,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn new_partitions_and_new_topics_count_from_their_start() {
+    fn all_records_in_new_partitions_and_recreated_topics_are_late_writes() {
         let at = WatchedPartition::at;
         let mut watch = SourceWatch::default();
         listed(&mut watch, TopicId([1; 16]), 1);
@@ -333,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_round_names_the_successor() {
+    fn the_latest_mirroring_history_shows_whether_a_failback_has_begun() {
         use PartitionState::{Failed, Mirroring, Stopped};
         for (author, round, log_end, state, expected) in [
             (Author::Itself, 2, Some(9), Mirroring, Successor::Unseen),
@@ -361,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_reads_only_offsets_that_nothing_explains() {
+    fn a_check_for_late_writes_reads_only_new_unmirrored_offsets() {
         use Successor::{Mirrors, Stands, Unseen};
         let at = WatchedPartition::at;
         for (known, end, successor, tail_start, range, next) in [
@@ -396,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_behind_the_copies_of_an_idle_way_back_counts_until_a_copy_replaces_it() {
+    fn a_late_write_during_failback_counts_until_a_mirrored_record_replaces_it() {
         let look = |known| Look::new(known, 22, Successor::Mirrors, None);
         let written = Sample {
             head: vec![batch(OURS, 15, 5), batch(7, 20, 2)],
@@ -412,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn only_records_of_other_writers_count() {
+    fn records_written_by_truemirror_are_not_late_writes() {
         let at = WatchedPartition::at;
         for (known, first_counted, head, unread, tail, expected) in [
             (at(10), None, vec![batch(7, 10, 0)], 0, vec![], at(99)),
@@ -470,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn the_alarm_names_producers_and_quotes_their_text() {
+    fn the_late_write_alarm_lists_producers_and_escapes_transactional_ids() {
         let head = [-1, 7, OURS, 8, 8].map(|id| batch(id, 0, 1)).to_vec();
         let sample = Sample {
             head,

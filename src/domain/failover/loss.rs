@@ -1,5 +1,5 @@
-//! The loss of a failover, in records and in time. Every command, the page and the metrics show
-//! this value. Must not measure it.
+//! The data loss of a failover, as bounds on the number of records and on the time span they cover.
+//! Commands, the status page and the metrics all show this value; `readiness::loss` measures it.
 
 use std::fmt;
 use std::iter::Sum;
@@ -14,13 +14,14 @@ pub const UNNAMED_CLUSTERS: BySide<&str> = BySide {
     destination: "the destination",
 };
 
-/// The records of the source that its copy lacks.
+/// The source records that are missing on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
     records: Count,
-    /// The source got all of these records within this time; `None` if that is unknown.
+    /// The source received all of these records within this time; `None` if that is unknown.
     time: Option<Duration>,
-    /// Topics and partitions that truemirror has not listed yet can be older by this time.
+    /// Records in topics and partitions that truemirror has not discovered yet can be this much
+    /// older.
     unlisted_time: Duration,
     /// Set if and only if `records` has no upper bound.
     unknown: Option<Unknown>,
@@ -75,8 +76,8 @@ impl Loss {
         Self::new(Count::UNKNOWN, None, reason)
     }
 
-    /// The same loss at a source that does not list its topics. It can have got new topics and
-    /// partitions since the last refresh.
+    /// The same loss for a source whose topics cannot be listed. It may have gained topics and
+    /// partitions since the last metadata refresh.
     pub fn with_unlisted(self, refresh_interval: Duration) -> Self {
         let unlisted = Self {
             unlisted_time: refresh_interval,
@@ -89,7 +90,7 @@ impl Loss {
         self.records
     }
 
-    /// The upper bound of the time in which the source got the missing records.
+    /// The upper bound of the time in which the source received the missing records.
     pub fn time(self) -> Option<Duration> {
         Some(self.time?.saturating_add(self.unlisted_time))
     }
@@ -98,7 +99,7 @@ impl Loss {
         self.unknown
     }
 
-    /// True if the missing records are surely not older than `limit`.
+    /// True if the missing records are known to be no older than `limit`.
     pub fn is_within_time(self, limit: Duration) -> bool {
         self.time().is_some_and(|time| time <= limit)
     }
@@ -147,7 +148,7 @@ impl fmt::Display for Loss {
     }
 }
 
-/// A time in words that is never shorter than the true one.
+/// Formats a duration, always rounding up.
 fn rounded_up(time: Duration) -> String {
     let seconds = time.as_millis().div_ceil(1_000).max(1);
     match seconds {
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_have_each_bound_and_never_a_shorter_time() {
+    fn the_loss_message_shows_both_bounds_and_rounds_the_time_up() {
         for (loss, expected) in [
             (loss(0, Some(0), None), "no records"),
             (loss(1, Some(1), None), "1 record"),
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn one_unknown_part_removes_the_upper_bounds_of_a_sum_and_keeps_its_lower_bound() {
+    fn a_sum_with_an_unknown_loss_keeps_only_its_lower_bound() {
         let known = loss(3, Some(5), Some(2_000));
         let sum = |other| [known, other].into_iter().sum::<Loss>();
 
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_silent_source_covers_the_topics_since_its_last_listing() {
+    fn the_loss_window_of_an_unreachable_source_includes_the_refresh_interval() {
         let silent = loss(0, None, Some(2_000)).with_unlisted(Duration::from_secs(30));
 
         assert_eq!(silent.time(), Some(Duration::from_secs(32)));
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_passes_on_an_unknown_loss() {
+    fn an_unknown_loss_never_satisfies_a_limit() {
         let unknown = Loss::unknown(Unknown::Unreported);
         assert!(!unknown.records().is_within(u64::MAX));
         assert!(!unknown.is_within_time(Duration::MAX));

@@ -1,5 +1,6 @@
-//! The decisions of `stop`: new partitions, a dead source, and the loss before and after it. Must
-//! not send requests.
+//! The decisions behind a switch or failover: when the source counts as down, when all records are
+//! mirrored, what was or would be lost, and whether clients can work on the destination. Nothing
+//! here sends requests.
 
 pub mod additions;
 pub mod agreement;

@@ -1,4 +1,6 @@
-//! The facts about a partition that only its owner has. Must not collect them.
+//! Facts about a partition that only its *owner*, the truemirror process that mirrors it, knows:
+//! how stale the copy is, and how mirroring ended in a switch or failover. They are collected from
+//! all processes to estimate data loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +12,8 @@ use crate::types::TopicPartition;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
     /// The time since the copy last had every offset below the source's high watermark. `None`
-    /// until this owner has seen such a moment: its own start says nothing about older records.
+    /// until this owner has seen that happen, because its own start time says nothing about older
+    /// records.
     pub age: Option<Duration>,
     /// How this owner has stopped the partition.
     pub stop: Option<StoppedPartition>,
@@ -18,5 +21,5 @@ pub struct Observation {
     pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 
-/// A partition without an entry has no owner that answers.
+/// A partition has no entry if its owner does not respond.
 pub type Observations = BTreeMap<TopicPartition, Observation>;

@@ -1,5 +1,7 @@
-//! Recognises applications that keep a position outside the commits of their groups. No mirror can
-//! keep such a position in step with the copied records. Must not word the remedies.
+//! Recognizes applications that keep their position somewhere other than in consumer offsets, such
+//! as Flink checkpoints or Kafka Streams state directories. After a failover, such a position can
+//! be ahead of the mirrored records, so the operator is warned. The applications are detected from
+//! topic names, groups and transactional IDs.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +16,11 @@ pub enum OutsidePosition {
     SchemaIds,
 }
 
-/// For each position with a sign, one topic, group or transactional id in words.
+/// For each detected kind of position, a description of one topic, group or transactional ID that
+/// indicates it.
 pub type Signs = BTreeMap<OutsidePosition, String>;
 
-/// A group as its coordinator lists it. A group that only has copied commits has no protocol type.
+/// A group as its coordinator lists it. A group that has only synced offsets has no protocol type.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupListing<'a> {
     pub id: &'a str,
@@ -97,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_is_a_sign_by_its_name() {
+    fn applications_with_external_positions_are_detected_by_topic_name() {
         for (topic, expected) in [
             ("bank-sums-changelog", Some(StreamsState)),
             ("connect-offsets", Some(ConnectOffsets)),
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_a_sign_by_its_type_or_its_name() {
+    fn applications_with_external_positions_are_detected_by_group_type_or_name() {
         for (id, protocol_type, group_type, expected) in [
             ("bank", "streams", "Streams", Some(StreamsState)),
             ("workers", "connect", "classic", Some(ConnectOffsets)),
@@ -129,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transactional_id_is_a_sign_by_its_form() {
+    fn applications_with_external_positions_are_detected_by_transactional_id() {
         for (id, expected) in [
             ("relay-0-17", Some(FlinkCheckpoint)),
             ("connect-cluster-workers", Some(ConnectOffsets)),

@@ -1,15 +1,16 @@
-//! The distance between the producer IDs of both clusters of a pair. Must not send requests.
+//! Calculates how far the standby's producer IDs must advance to stay above those of the active
+//! cluster, so that running producers can move between the two.
 //!
-//! Each cluster counts producer IDs from 0. If a running producer follows a move and another
-//! producer has its ID there, the broker takes the batches of one for duplicates of the other's,
-//! and acknowledges records that it drops. Kafka cannot reserve IDs, so the standby uses them up
-//! until its next ID is above all of the active cluster. The clusters swap roles after each move,
-//! so the IDs of later producers are always higher than those of earlier ones.
+//! Each cluster assigns producer IDs from 0. If a running producer moves, and another producer has
+//! the same ID there, the broker mistakes one's batches for duplicates of the other's, and
+//! acknowledges records that it drops. Kafka cannot reserve IDs, so truemirror uses them up on the
+//! standby until its next ID is above all those of the active cluster. The clusters swap roles
+//! after each move, so later producers always have higher IDs than earlier ones.
 
 /// The IDs that the active cluster may hand out after the last comparison.
 pub const MARGIN: i64 = 10_000;
 
-/// The most IDs that truemirror uses up in a second.
+/// The maximum number of IDs that truemirror uses up per second.
 pub const IDS_PER_SECOND: i64 = 2_000;
 
 /// The standby advances this far beyond the margin, so that it need not advance in each round.

@@ -1,63 +1,64 @@
-//! Decides during a stop whether the source is gone, so that the stop goes on without its last
-//! records. Must not ask the source.
+//! The timeouts that decide when the source counts as down during a *stop*, the step of a switch or
+//! failover that ends mirroring. A stop first tries to mirror the source's last records, and
+//! continues without them once the source is down.
 
 use std::time::Duration;
 
-/// A source whose brokers refuse connections is gone after this time.
+/// A source whose brokers reject connections counts as down after this time.
 pub const REFUSED: Duration = Duration::from_millis(500);
 
-/// A source that says nothing is gone after this time. A busy source answers late, and its last
-/// records must not be lost.
+/// A source that does not respond at all counts as down after this time. A busy source responds
+/// late, and its last records must not be lost.
 pub const SILENT: Duration = Duration::from_secs(10);
 
-/// A source that has answered during the stop has this long to answer again, to name a leader for
-/// the partition, or to send its records.
+/// A source that has responded during the stop has this long to respond again, to elect a leader
+/// for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
-/// The report for the verdict of a `stop` command waits this long for the source.
+/// How long the readiness report of a `stop` command waits for the source.
 pub const VERDICT_WAIT: Duration = Duration::from_millis(1_500);
 
-/// The stop of recorded topics waits this long for the listing. After that the stop begins, and the
-/// mirror's coordinator goes on listing.
+/// How long a stop waits for the source's topic listing. After that, it begins with the known
+/// topics, and the mirror's coordinator keeps listing.
 pub const LISTING_WAIT: Duration = Duration::from_millis(500);
 
-/// The last round of groups waits this long for a source that has been silent.
+/// How long the final consumer offset sync waits for a source that has been unreachable.
 pub const GROUPS_WAIT: Duration = Duration::from_millis(500);
 
-/// True if the source counted as dead before the stop. `has_failed` says that the last request to
-/// the cluster failed. This alone proves nothing: a single connection can hang while fetches get
-/// their responses. The source may also be back by now, so a stop still asks it once.
+/// True if the source counted as down before the stop. `has_failed` says that the last request to
+/// it failed, which alone proves nothing: one connection can hang while fetches succeed. The source
+/// may also be back by now, so a stop still tries it once.
 pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {
     has_failed && silent_for.is_some_and(|silent_for| silent_for > long_poll + REFUSED)
 }
 
-/// The evidence of a stop that the source lives.
+/// The latest evidence that the source is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastSign {
-    /// A broker has answered during this stop. A load balancer that restarts refuses connections
-    /// for seconds, and a stop is one-way, so such a source gets the full wait.
+    /// A broker has responded during this stop. A restarting load balancer rejects connections for
+    /// seconds, and a stop cannot be undone, so such a source gets the full timeout.
     DuringStop,
     BeforeStop,
-    /// The source [is known to be dead](is_known_dead), so its silence before the stop counts too.
+    /// The source [is known to be down](is_known_dead), so its downtime before the stop counts too.
     KnownDead,
 }
 
-/// How long the source has been silent, after a question about the partition has got no response.
+/// How long the source has been unresponsive, after a request for the partition got no response.
 #[derive(Clone, Copy, Debug)]
 pub struct Silence {
-    /// The partition's leader refuses connections, and no other broker may accept one.
+    /// The partition's leader rejects connections, and no other broker may accept one.
     pub refused: bool,
-    /// Time since the source last answered for the partition, at most since the stop began.
+    /// Time since the source last responded for the partition, at most since the stop began.
     pub partition: Duration,
-    /// Time since any broker of the source answered; `None` if it is not known yet.
+    /// Time since any source broker responded; `None` if it is not known yet.
     pub cluster: Option<Duration>,
     /// How long a broker may hold back the response to a fetch.
     pub long_poll: Duration,
 }
 
 impl Silence {
-    /// True if a stop must go on without a source that has not answered it. One dead broker is not
-    /// enough: its partitions get another leader.
+    /// True if a stop must continue without a source that has not responded to it. One dead broker
+    /// is not enough, because its partitions get a new leader.
     pub fn is_gone(&self) -> bool {
         let is_cluster_gone = self
             .cluster
@@ -65,7 +66,7 @@ impl Silence {
         is_cluster_gone || self.has_had_full_wait()
     }
 
-    /// True if the stop must go on without the source.
+    /// True if the stop must continue without the source.
     #[doc(hidden)]
     pub fn ends_wait(&self, last_sign: LastSign) -> bool {
         match last_sign {
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_source_without_a_living_broker_is_gone() {
+    fn the_source_counts_as_down_only_if_no_broker_responds() {
         let seconds = Duration::from_secs;
         for (refused, partition, cluster, gone) in [
             // The only broker was killed.
@@ -100,7 +101,7 @@ mod tests {
             // One of several brokers was killed. Its partitions wait for a new leader.
             (true, 12, Some(0), false),
             (true, 62, Some(0), true),
-            // The source was silent before the stop began.
+            // The source was unreachable before the stop began.
             (false, 1, Some(300), false),
             (true, 2, Some(300), true),
             // The process has just started.

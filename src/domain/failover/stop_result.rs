@@ -1,4 +1,9 @@
-//! Judges the records that a stop has left at the source. Must not read a log.
+//! Calculates the data loss of a completed *stop*, the step of a switch or failover that ends
+//! mirroring. It combines what each partition's *owner* (the process that mirrored it) reported
+//! with a final read of the source's log.
+//!
+//! Records are *decided* if they are below the last stable offset, and so not held back by an open
+//! transaction.
 
 use std::cmp::Reverse;
 
@@ -8,13 +13,14 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition};
 use crate::state_topic::values::TopicValue;
 
-/// The most partitions of one result. They take a quarter of a broker's default limit for a batch.
+/// The maximum number of partitions in one result. They fill a quarter of a broker's default batch
+/// size limit.
 const STORED_PARTITIONS: usize = 4_000;
 
-/// The log of the source behind a stopped copy, as it was read at the end of the stop.
+/// The part of the source's log after the end of the copy, as read at the end of the stop.
 #[derive(Clone, Copy, Debug)]
 pub struct SourceTail {
-    /// The high watermark, or the first offset that the way back has written.
+    /// The high watermark, or the first offset that the reverse mirror has written.
     pub end_offset: i64,
     pub records: Count,
     /// The records below [`StoppedPartition::decided_end`], if they were counted.
@@ -39,8 +45,8 @@ impl StoppedPartition {
         }
     }
 
-    /// A partition of the source that the destination never got. `ending` is that of the other
-    /// partitions of its topic.
+    /// A source partition that was never mirrored. `ending` is that of the topic's other
+    /// partitions.
     pub const fn without_copy(ending: Ending, last_stable_offset: i64) -> Self {
         Self {
             decided_end: Some(last_stable_offset),
@@ -51,8 +57,8 @@ impl StoppedPartition {
 
     /// Narrows the owner's bounds by a later read of the source.
     pub fn with_tail(self, tail: SourceTail) -> Self {
-        // A shorter log has lost records since, or a way back has removed them. It no longer shows
-        // the records that the stop has left.
+        // A shorter log has since lost records, or a failback has removed them. It no longer shows
+        // the records that the stop left behind.
         if tail.end_offset < self.source_end_offset.unwrap_or(self.end_offset) {
             return self;
         }
@@ -66,14 +72,14 @@ impl StoppedPartition {
             most_records: if is_prefix { tail.records.most } else { None },
             decided_records: tail.decided_records.unwrap_or(self.decided_records),
             open_transactions: self.open_transactions.max(tail.open_transactions),
-            // A source that answers can have got records during the stop.
+            // A source that is up may have received records during the stop.
             age: None,
             ..self
         }
     }
 
-    /// The same copy, if the leader at the source has not answered at the end of the stop.
-    /// Producers may have gone on writing there.
+    /// The same copy, if the source's leader did not respond at the end of the stop. Producers may
+    /// have continued to write there.
     pub const fn with_unread_tail(self) -> Self {
         Self {
             source_end_offset: None,
@@ -93,8 +99,8 @@ impl StoppedPartition {
         }
     }
 
-    /// Orders partitions by the records that they are known to lack, and then by those that they
-    /// may lack. Unconfirmed offsets come above both, so that no abridged list leaves them out.
+    /// A sort key: first the records that are known to be missing, then those that may be.
+    /// Unconfirmed offsets rank above both, so that a shortened list never leaves them out.
     pub fn gravity(&self) -> impl Ord + use<> {
         let known = self.least_records.max(self.decided_records);
         let possible = self.most_records.unwrap_or(i64::MAX);
@@ -132,7 +138,7 @@ impl StoppedPartition {
         (is_read || self.open_transactions > 0).then_some(self.open_transactions)
     }
 
-    /// True if the copy lacks records, or may lack some.
+    /// True if the copy is, or may be, missing records.
     pub fn falls_short(&self) -> bool {
         self.most_records != Some(0) || self.open_transactions > 0 || self.unconfirmed.is_some()
     }
@@ -190,15 +196,15 @@ impl StopResult {
         counts.fold(0, i32::saturating_add)
     }
 
-    /// True if an operator must learn of this result.
+    /// True if the operator must be told about this result.
     pub fn falls_short(&self) -> bool {
         self.source != SourceAtEnd::Listed
             || self.partitions.values().any(StoppedPartition::falls_short)
     }
 
-    /// The upper bound of the records that the stop should have copied: the source had decided them
-    /// before the stop, and still answers. An operator knows that a PAUSED or FAILED partition is
-    /// not copied.
+    /// The upper bound of the records that the stop should have mirrored: they were decided before
+    /// the stop, and the source is still up. PAUSED and FAILED partitions are excluded, because the
+    /// operator knows that they are not mirrored.
     pub fn owed_records(&self) -> i64 {
         if self.source == SourceAtEnd::Silent {
             return 0;
@@ -211,10 +217,10 @@ impl StopResult {
             .fold(0, i64::saturating_add)
     }
 
-    /// True if the way back has settled a loss of which the stop knew no record. The pair has then
-    /// compared both logs: they were equal, or a rescue topic has the difference and is a task of
-    /// its own. `record` is the stopped topic, and `was_repaired` says that the pair has removed
-    /// records at the old source.
+    /// True if a failback has resolved a possible loss in which no record was known to be missing.
+    /// The reverse mirror has then compared both logs: either they were identical, or the
+    /// difference is in a rescue topic, which is reported separately. `record` is the stopped
+    /// topic, and `was_repaired` says that the reverse mirror removed records from the old source.
     pub fn is_settled_by(
         &self,
         record: &TopicValue,
@@ -254,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_the_source_gives_an_upper_bound_only_behind_a_known_prefix() {
+    fn reading_the_source_tail_bounds_the_loss_only_if_earlier_offsets_match() {
         let given_up = reported(Ending::GivenUp, Some(30));
         for (partition, tail, expected) in [
             (given_up, tail(35, 19), "19 records"),
@@ -280,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn only_decided_records_at_a_source_that_answers_are_owed() {
+    fn only_stable_records_on_a_reachable_source_count_as_avoidable_loss() {
         use SourceAtEnd::{Hindered, Listed, Silent};
 
         let later_writes = StoppedPartition {
@@ -306,14 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_has_caught_up_is_not_complete_without_a_read_of_its_source() {
+    fn a_caught_up_partition_has_an_unknown_loss_if_the_source_cannot_be_read() {
         let caught_up = reported(Ending::CaughtUp, Some(10));
         assert_eq!(caught_up.loss(), Loss::NONE);
         assert_eq!(caught_up.with_unread_tail().loss().records().most, None);
     }
 
     #[test]
-    fn a_huge_topic_keeps_its_worst_partitions_and_loses_its_upper_bound() {
+    fn the_result_of_a_huge_topic_keeps_only_the_partitions_with_the_most_loss() {
         let lacking = |records| StoppedPartition {
             least_records: records,
             most_records: Some(records),
@@ -337,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_does_not_answer_at_the_end_can_have_more_than_the_copied_partitions() {
+    fn the_loss_is_unknown_if_the_source_is_unreachable_at_the_end_of_a_stop() {
         let complete = StoppedPartition {
             most_records: Some(0),
             ..StoppedPartition::at(10, Ending::CaughtUp)
@@ -353,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_settles_an_unknown_loss_unless_it_drops_records() {
+    fn failback_resolves_an_unknown_loss_unless_it_discards_records() {
         let result = |least_records| StopResult {
             partitions: [(
                 0,
@@ -386,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_has_replaced_its_topic_is_not_called_silent() {
+    fn a_recreated_source_topic_is_not_reported_as_an_unreachable_source() {
         let result = StopResult {
             source: SourceAtEnd::Listed,
             partitions: [(0, StoppedPartition::at(10, Ending::Halted))].into(),

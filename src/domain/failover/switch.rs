@@ -1,5 +1,9 @@
-//! The way of a switch to its stop: decides from the ends of both logs when the copy has every
-//! record. Must not send requests.
+//! The state machine of a planned switch. From the end offsets on both clusters, it decides when
+//! producers have stopped and every record is mirrored, so that mirroring can stop without loss.
+//! The caller performs each requested action, and passes the result back as an event.
+//!
+//! The steps check the lag and permissions, wait until the source is quiet, wait for the last
+//! records, sync the consumer offsets, and compare the end offsets once more:
 //!
 //! ```text
 //! Check ──► Quiet ──► Records ──► Commits ──► Compare ──► Stop
@@ -16,18 +20,18 @@ use super::source_liveness::SILENT;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::types::TopicPartition;
 
-/// The time for the transactions that are open at the check to end, and for the copy to reach them.
+/// How long transactions that are open at the check have to end, and the copy has to catch up.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Without a write fence, the source is quiet when no end has moved for this time.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// The same behind a write fence. A request that was authorized just before the ACL can still be
-/// appended.
+/// The same with a write fence in place. A request that was authorized just before the ACL can
+/// still be appended.
 const SETTLE: Duration = Duration::from_millis(250);
 
-/// The time for the owners to record the ends of their copies. The owner of an earlier version
-/// never does.
+/// How long the processes that mirror the partitions have to record their end offsets. Older
+/// versions never do.
 const RECORDING_TIME: Duration = Duration::from_secs(5);
 
 /// The ends of one partition at both clusters, as a switch compares them. All are exclusive.
@@ -46,17 +50,17 @@ pub struct SwitchEnds {
 /// The ends of all partitions of a switch.
 pub type Logs = BTreeMap<TopicPartition, SwitchEnds>;
 
-/// The result of a task.
+/// The result of the last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// All partitions are MIRRORING and have these ends. The requests were sent at `asked_at`.
     Read { asked_at: Duration, logs: Logs },
-    /// The rights are there.
+    /// truemirror has the required permissions.
     Allowed,
     /// Every broker of the source denies writes.
     Fenced,
-    /// The destination has the last commits, and the source's coordinators have no open transaction
-    /// in the topics.
+    /// The consumer offsets are in sync, and the source's transaction coordinators have no open
+    /// transaction in the topics.
     Committed,
     /// Further topics have joined the switch.
     Added,
@@ -64,22 +68,22 @@ pub enum Event {
     Waiting(String),
     /// The source does not respond.
     Silent(String),
-    /// The switch cannot go on.
+    /// The switch cannot continue.
     Obstacle(String),
 }
 
-/// The next task of a switch.
+/// The next action of a switch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Read states and ends now.
     Read,
     /// Read them after a pause.
     ReadLater,
-    /// Check that truemirror has the rights for the switch.
+    /// Check that truemirror has the permissions for the switch.
     CheckRights,
     /// Deny writes at the source.
     Fence,
-    /// Copy the last commits of the groups.
+    /// Sync the final consumer offsets.
     CopyCommits,
     /// Stop the topics: the copy has every record.
     Stop,
@@ -147,7 +151,7 @@ impl<'l> Laggards<'l> {
 }
 
 impl Progress {
-    /// Begins, or goes on from the recorded step.
+    /// Starts a switch, or resumes from the recorded step.
     pub fn new(recorded: SwitchStep, options: &SwitchOptions, source: &str, now: Duration) -> Self {
         Self {
             source: source.to_owned(),
@@ -166,12 +170,12 @@ impl Progress {
         self.step
     }
 
-    /// Why the step waits. After [`Task::Stop`], why it has waited in vain.
+    /// Why the step is waiting. After [`Task::Stop`], what it gave up waiting for.
     pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
 
-    /// The task when the time is over.
+    /// The action to take when the switch times out.
     pub fn timed_out(&self) -> Task {
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
         Task::GiveUp(format!(
@@ -182,7 +186,7 @@ impl Progress {
         ))
     }
 
-    /// Takes the result of the last task, and returns the next task.
+    /// Takes the result of the last action, and returns the next action.
     pub fn on(&mut self, event: Event, now: Duration) -> Task {
         if !matches!(event, Event::Silent(_)) {
             self.heard_at = now;
@@ -200,8 +204,8 @@ impl Progress {
             Event::Read { asked_at, logs } if self.step == SwitchStep::Check => {
                 self.check(asked_at, &logs, now)
             }
-            // The fence comes only after the check, so that producers are not refused for a switch
-            // that cannot end. A switch that gives up lifts the fence again.
+            // The fence is set only after the check, so that producers are not blocked for a switch
+            // that cannot complete. A switch that gives up removes the fence again.
             Event::Read { .. } if self.fence && !self.is_fenced => Task::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             // The baseline of the check stays: if no end has moved since, the source has been quiet
@@ -278,7 +282,7 @@ impl Progress {
         }
     }
 
-    /// Goes from `Quiet` towards the stop, as far as these ends allow.
+    /// Advances from `Quiet` toward the stop, as far as these end offsets allow.
     fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> Task {
         let baseline = self.baseline(&logs, now);
         let still_for = asked_at.saturating_sub(baseline.known_since);
@@ -314,7 +318,7 @@ impl Progress {
         self.copy_commits_or_stop(&logs, now)
     }
 
-    /// The partitions with these `names` have got records, so the wait for quiet begins again.
+    /// The partitions with these `names` have received records, so the quiet period starts again.
     fn restart_quiet(&mut self, names: &str, logs: Logs, now: Duration) -> Task {
         self.step = SwitchStep::Quiet;
         self.baseline = Some(Baseline {
@@ -335,7 +339,7 @@ impl Progress {
     }
 
     /// The source is quiet, and the copy has every record. The stop follows only in `Compare`, when
-    /// the commits were copied and no end has moved since.
+    /// the consumer offsets have been synced and no end offset has moved since.
     fn copy_commits_or_stop(&mut self, logs: &Logs, now: Duration) -> Task {
         let is_unrecorded =
             |ends: &SwitchEnds| ends.recorded.is_some_and(|recorded| recorded < ends.end);
@@ -362,9 +366,9 @@ impl Progress {
         Task::CopyCommits
     }
 
-    /// The way back needs the end of each copy. If an owner and the source die at the stop, only
-    /// the state topic has this end. The wait begins after the first copy of the commits: most
-    /// owners have recorded their ends by then.
+    /// A failback needs the end offset of each copy. If both the mirroring process and the source
+    /// fail during the stop, only the state topic has it. The wait begins after the first offset
+    /// sync, because most processes have recorded their end offsets by then.
     fn awaits_recorded_ends(&mut self, now: Duration) -> bool {
         if self.step == SwitchStep::Compare {
             // This wait must not make the switch give up.
@@ -422,7 +426,7 @@ mod tests {
         matches!(task, Task::GiveUp(reason) if reason.contains(words))
     }
 
-    /// A fenced switch that has copied the commits at the end 10.
+    /// A fenced switch that has synced the consumer offsets at end offset 10.
     fn at_compare() -> Progress {
         let mut switch = progress(Quiet, true);
         assert_eq!(read(&mut switch, 0, [10; 3]), Task::Fence);
@@ -434,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_waits_only_for_the_records_at_its_start() {
+    fn the_switch_check_waits_only_for_records_that_existed_when_it_began() {
         for (ends, refusal) in [
             ([10, 99, 10], None),
             ([5, 99, 5], Some("open transaction")),
@@ -451,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_the_check_counts_as_quiet_if_no_end_has_moved() {
+    fn the_check_counts_toward_the_quiet_period_if_no_end_offset_moved() {
         for (at, end, task) in [
             (2_999, 10, Task::ReadLater),
             (3_000, 10, Task::CopyCommits),
@@ -465,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_fence_must_settle_however_long_the_check_took() {
+    fn a_switch_always_waits_briefly_after_setting_the_write_fence() {
         let mut switch = progress(Check, true);
         assert_eq!(read(&mut switch, 0, [10; 3]), Task::CheckRights);
         assert_eq!(switch.on(Event::Allowed, ms(9_000)), Task::Fence);
@@ -476,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn only_equal_ends_that_have_not_moved_lead_to_the_stop() {
+    fn a_switch_completes_only_when_end_offsets_match_and_have_not_moved() {
         for (ends, task, step) in [
             ([10, 10, 10], Task::Stop, Compare),
             // The control record of an earlier stop.
@@ -496,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stop_waits_a_while_for_the_recorded_end_of_the_copy() {
+    fn a_switch_waits_a_limited_time_for_end_offsets_to_be_recorded() {
         // The time of the first comparison, and of the second with its recorded end.
         for (first_at, at, recorded, task) in [
             (400, 500, 10, Task::Stop),
@@ -519,7 +523,7 @@ mod tests {
     /// A change of the step is a write to the state topic, and removes the reason that the command
     /// shows.
     #[test]
-    fn the_wait_for_the_recorded_end_keeps_its_step_and_its_reason() {
+    fn waiting_for_recorded_end_offsets_does_not_change_the_step_or_reason() {
         let mut switch = at_compare();
         for at in [400, 450, 5_399] {
             let task = read_recorded(&mut switch, at, [10; 3], Some(9));
@@ -532,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_end_of_the_source_gets_its_own_wait_for_the_recorded_end() {
+    fn new_source_records_restart_the_wait_for_recorded_end_offsets() {
         let mut switch = at_compare();
         assert_eq!(
             read_recorded(&mut switch, 400, [10; 3], Some(9)),
@@ -566,7 +570,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_is_fenced_and_an_error_repeats_the_commits() {
+    fn a_switch_fences_new_topics_and_syncs_offsets_again_after_an_error() {
         let mut switch = at_compare();
         switch.on(Event::Added, ms(400));
         assert_eq!(read(&mut switch, 500, [10; 3]), Task::Fence);
@@ -575,9 +579,9 @@ mod tests {
         assert_eq!(read(&mut switch, 500, [10; 3]), Task::CopyCommits);
     }
 
-    /// Each new step is a record, and hides the reason.
+    /// Each change of step writes a state record, and hides the reason.
     #[test]
-    fn commits_that_wait_keep_their_step_and_their_reason() {
+    fn a_delayed_offset_sync_does_not_change_the_step_or_reason() {
         let mut switch = at_compare();
         for at in [400, 500] {
             switch.on(Event::Waiting("open".into()), ms(at));
@@ -592,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_source_ends_the_switch() {
+    fn an_unreachable_source_aborts_the_switch() {
         let mut switch = at_compare();
         let mut silent = |at| switch.on(Event::Silent("silent".into()), ms(at));
         assert_eq!(silent(10_000), Task::ReadLater);

@@ -1,19 +1,22 @@
-//! Decides whether the commit that a group has in a copy is carried to the original of that copy.
-//! Must not read or change a commit.
+//! Decides whether to sync a group's offsets in the reverse direction: from a mirrored topic with a
+//! name prefix (the *copy*) back to its *original* on the other cluster. Offsets synced this way
+//! are called *carried*.
 //!
-//! A group of the same name can run at the cluster of the original. A carried commit could move it
-//! forward, so the record of carried commits is always exact. It never has the wildcard of
-//! [`own_commits`](super::own_commits), and a busy group costs a record in each round.
+//! A group of the same name may run on the original's cluster, and a carried offset could make it
+//! skip records. The state topic therefore always lists the carried offsets exactly. It never uses
+//! the wildcard of [`own_commits`](super::own_commits), so a busy group costs one state record per
+//! sync round.
 
 use std::ops::RangeInclusive;
 
 use super::own_commits::TopicOffsets;
 use crate::state_topic::group_records::OwnCommits;
 
-/// Why the commits in a copy say nothing safe about its original.
+/// Why offsets in a copy cannot safely be applied to its original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hindrance {
-    /// The original has records in front of the copy, which no reader of the copy has seen.
+    /// The original has records before the start of the copy, which no consumer of the copy has
+    /// seen.
     LateStart,
     /// The copy has a record that the original lacks.
     Differs,
@@ -24,12 +27,12 @@ pub enum Hindrance {
 pub struct CopyAndOriginal {
     pub copy: RangeInclusive<i64>,
     pub original: RangeInclusive<i64>,
-    /// The offset at which a late start has begun the copy; else 0.
+    /// The offset at which the copy began, if it was configured to start late; otherwise 0.
     pub first_copied: i64,
 }
 
 impl CopyAndOriginal {
-    /// The hindrance that the offsets alone show. The original must be read after the copy.
+    /// The blocker that the offsets alone reveal. The original must be read after the copy.
     pub fn hindrance(&self) -> Option<Hindrance> {
         if *self.original.start() < self.first_copied {
             Some(Hindrance::LateStart)
@@ -40,8 +43,8 @@ impl CopyAndOriginal {
         }
     }
 
-    /// The offset in the original for a commit in the copy. No group has read behind the end of the
-    /// copy, and an offset in front of the original would cause a reset.
+    /// The offset in the original for one committed in the copy. No group can have read past the
+    /// end of the copy, and an offset before the start of the original would cause a reset.
     pub fn carried_offset(&self, committed: i64) -> i64 {
         committed.min(*self.copy.end()).max(*self.original.start())
     }
@@ -56,15 +59,15 @@ pub fn original_names(copy: &str) -> impl Iterator<Item = &str> {
         .filter(|name| !name.is_empty())
 }
 
-/// True if a client has committed in any partition of the original. The group then runs there by
-/// itself, and also decides where it begins in the other partitions.
+/// True if a client has committed an offset in any partition of the original. The group then runs
+/// there independently, and also decides where it starts in the other partitions.
 pub fn runs_by_itself(record: &OwnCommits, at_original: &TopicOffsets) -> bool {
     let mut commits = at_original.iter();
     commits.any(|(partition, offset)| !record.has(*partition, *offset))
 }
 
-/// The record that must precede `commits`: these, and the earlier carried commits that the original
-/// still has.
+/// The state record to write before committing `commits`. It lists these offsets, and the earlier
+/// carried offsets that the original still has.
 pub fn next_record(
     record: &OwnCommits,
     at_original: &TopicOffsets,
@@ -82,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_commit_is_carried_within_both_logs_and_past_no_unread_record() {
+    fn an_offset_synced_back_is_clamped_to_both_logs_and_skips_no_record() {
         use Hindrance::{Differs, LateStart};
         for (copy, original, first_copied, committed, wanted) in [
             (0..=100, 0..=110, 0, 70, Ok(70)),
@@ -105,21 +108,21 @@ mod tests {
     }
 
     #[test]
-    fn an_original_has_a_name_behind_a_separator() {
+    fn the_original_topic_name_can_start_after_any_separator() {
         let names: Vec<_> = original_names("eu-1.new_orders.").collect();
         assert_eq!(names, ["1.new_orders.", "new_orders.", "orders."]);
         assert_eq!(original_names("orders").count(), 0);
     }
 
     #[test]
-    fn the_record_has_exactly_the_commits_that_were_carried() {
+    fn the_state_record_lists_exactly_the_offsets_that_were_synced_back() {
         let at = |offset| TopicOffsets::from([(0, offset)]);
         let none = TopicOffsets::new();
         let mut record = OwnCommits::default();
         assert!(!runs_by_itself(&record, &none));
         assert!(runs_by_itself(&record, &at(5)));
 
-        // However busy the group is, the commit of a client is recognised.
+        // However busy the group is, an offset committed by a client is recognized.
         record = next_record(&record, &none, &at(10));
         for offset in 11..30 {
             record = next_record(&record, &at(offset - 1), &at(offset));

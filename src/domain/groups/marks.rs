@@ -1,23 +1,25 @@
-//! Decides which commits of the source may be written at the destination: those whose marks the
-//! copies have reached. Must not read a cluster, nor know the commits.
+//! Delays the sync of consumer offsets until the records that applications produced before
+//! committing them have been mirrored. This file tracks only log offsets and times; the caller
+//! holds the consumer offsets.
 //!
-//! An application commits its input after its output was acknowledged. So the output lies below
-//! the log ends that are read after the commit: the *marks* of this commit. If a commit is
-//! written only when all copies have reached its marks, a failover repeats work and skips none.
+//! An application commits its input after its output was acknowledged. The output is therefore
+//! below the source's log end offsets as read after the commit, which we call the *marks* of that
+//! commit. If an offset is synced only once all copies have reached its marks, a failover repeats
+//! work but skips none.
 //!
 //! The high watermarks would not do: a leader acknowledges `acks=1` at its log end, and its high
 //! watermark stands still while a replica is missing.
 //!
-//! truemirror does not know the outputs of a group, so one partition holds back the commits of all
-//! groups. To bound that, a partition can be *released*: commits then *pass* its marks, and its
-//! topic is named to the operator until the copy has reached them.
+//! truemirror does not know which topics a group writes to, so one lagging partition holds back the
+//! offsets of all groups. To bound the delay, a partition can be *released*: offsets then *pass*
+//! its marks, and its topic is reported to the operator until the copy has reached them.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::TopicPartition;
 
-/// The most marks of a partition. A further one replaces the offset of the newest, which only makes
-/// a commit wait longer.
+/// The maximum number of marks per partition. A further one replaces the offset of the newest,
+/// which only makes the sync wait longer.
 const MOST_MARKS: usize = 128;
 
 /// The marks that the copies of one mirror have not reached. `T` is a point in time.
@@ -31,19 +33,19 @@ pub struct Marks<T> {
 struct Behind<T> {
     /// The oldest comes first.
     marks: VecDeque<Mark<T>>,
-    /// The partition is in its first copy, or gets no records.
+    /// The partition is in its initial copy, or is not being mirrored.
     is_exempt: bool,
     /// The partition holds nothing back until it has reached the marks up to this time.
     released_until: Option<T>,
-    /// Commits have passed the marks up to this time.
+    /// Synced offsets have passed the marks up to this time.
     passed_until: Option<T>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Mark<T> {
-    /// When the commits of this mark were read.
+    /// When the consumer offsets for this mark were read.
     read_at: T,
-    /// `None` until the source has answered. A later log end serves too, because it is not
+    /// `None` until the source has responded. A later log end offset works too, because it is not
     /// lower.
     offset: Option<i64>,
 }
@@ -84,7 +86,8 @@ impl<T: Copy + Ord> Marks<T> {
             .map(|(name, _)| name)
     }
 
-    /// The partitions that hold commits back, each with the time of the oldest of these commits.
+    /// The partitions that hold back consumer offsets, each with the time when the oldest were
+    /// read.
     pub fn holders(&self) -> impl Iterator<Item = (&TopicPartition, T)> {
         let partitions = self.behind.iter();
         partitions
@@ -92,7 +95,7 @@ impl<T: Copy + Ord> Marks<T> {
             .filter_map(|(name, behind)| Some((name, behind.oldest()?)))
     }
 
-    /// The partitions whose copies can lack the output of a commit that was written.
+    /// The partitions whose copies may be missing output that belongs to an offset already synced.
     pub fn passed(&self) -> impl Iterator<Item = &TopicPartition> {
         let partitions = self.behind.iter();
         partitions
@@ -100,7 +103,7 @@ impl<T: Copy + Ord> Marks<T> {
             .map(|(name, _)| name)
     }
 
-    /// New commits were read at `read_at`, so the partition needs another mark.
+    /// New consumer offsets were read at `read_at`, so the partition needs another mark.
     pub fn expect(&mut self, name: &TopicPartition, read_at: T) {
         self.with_new_mark(name, read_at);
     }
@@ -159,8 +162,8 @@ impl<T: Copy + Ord> Marks<T> {
         }
     }
 
-    /// The partition is in its first copy, or gets no records. It holds nothing back, and a repair
-    /// can replace its log, so its log end is read again later.
+    /// The partition is in its initial copy, or is not being mirrored. It holds nothing back, and a
+    /// repair may replace its log, so its log end offset is read again later.
     pub fn set_exempt(&mut self, name: &TopicPartition) {
         if let Some(behind) = self.behind.get_mut(name) {
             behind.is_exempt = true;
@@ -169,9 +172,9 @@ impl<T: Copy + Ord> Marks<T> {
         }
     }
 
-    /// Releases the exempt partitions, and those that are overdue by the time of their oldest mark.
-    /// Returns the time of the oldest commits that must still wait. The caller may write all
-    /// earlier commits, once it has recorded the [passed](Self::passed) partitions.
+    /// Releases the exempt partitions, and those whose oldest mark is overdue. Returns the read
+    /// time of the oldest consumer offsets that must still wait. The caller may sync all earlier
+    /// ones, once it has recorded the [passed](Self::passed) partitions.
     pub fn release(
         &mut self,
         now: T,
@@ -188,14 +191,15 @@ impl<T: Copy + Ord> Marks<T> {
         self.holders().map(|(_, read_at)| read_at).min()
     }
 
-    /// A commit has passed all marks, although their partitions still hold other commits back.
+    /// A synced offset has passed all marks, although their partitions still hold back other
+    /// offsets.
     pub fn pass_all(&mut self, now: T) {
         for behind in self.behind.values_mut() {
             behind.passed_until = Some(now);
         }
     }
 
-    /// Forgets the partitions that do not fit.
+    /// Keeps only the partitions for which `fits` is true.
     pub fn retain(&mut self, fits: impl Fn(&TopicPartition) -> bool) {
         self.behind.retain(|name, _| fits(name));
     }
@@ -214,8 +218,8 @@ mod tests {
         TopicPartition::new("invoices", 0)
     }
 
-    /// A round with new commits. Returns the time of the oldest commits that wait, and whether the
-    /// topic is named. Without a `copy_end` the partition is exempt.
+    /// A sync round with new offsets. Returns the time of the oldest offsets that wait, and whether
+    /// the topic is reported. Without a `copy_end` the partition is exempt.
     fn round(
         marks: &mut Marks<u32>,
         now: u32,
@@ -236,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_holds_commits_back_up_to_the_limit_and_then_until_it_has_caught_up() {
+    fn a_lagging_partition_delays_the_offset_sync_only_up_to_the_time_limit() {
         let mut marks = Marks::default();
-        // (case, time, log end, end of the copy, oldest waiting commits, is named)
+        // (case, time, log end, end of the copy, oldest waiting offsets, is reported)
         for (case, now, log_end, copy_end, waiting_from, is_named) in [
             ("equal logs", 0, Some(10), Some(10), None, false),
             ("a lag", 1, Some(20), Some(15), Some(1), false),
@@ -275,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_process_names_a_passed_partition_until_its_copy_has_the_present_end() {
+    fn after_a_restart_a_lagging_partition_is_reported_until_it_catches_up() {
         let mut marks = Marks::default();
         marks.expect_passed(&output(), 0);
         assert_eq!(round(&mut marks, 0, Some(10), Some(9)), (None, true));
@@ -291,7 +295,7 @@ mod tests {
 
         /// Each step has a pause, new records, copied records, and a chance of a fault.
         #[test]
-        fn a_written_commit_has_its_output_at_the_copy_or_its_topic_is_named(
+        fn a_synced_offset_has_its_output_mirrored_or_the_topic_is_reported(
             steps in prop::collection::vec((0..3_u32, 0..9_i64, 0..8_i64, 0..40_u8), 1..400),
         ) {
             let mut marks = Marks::default();

@@ -1,5 +1,5 @@
-//! Decides which committed offsets and configs of source groups to copy to the destination. Must
-//! not read or change them.
+//! Decides which committed offsets and group configs to sync from the source to the destination.
+//! `sync::groups` reads and writes them.
 
 pub mod carried;
 pub mod marks;
@@ -70,8 +70,8 @@ pub fn offset_verdict(
 ) -> OffsetVerdict {
     let offset = source.min(*log.end()).max(*log.start());
 
-    // A higher offset stays only if a client has read up to it. Our own commit follows a reset at
-    // the source, and no client has read up to an offset behind the end of the log.
+    // A higher offset is kept only if a client has read up to it. An offset that we committed
+    // follows a reset on the source, and no client can have read past the end of the log.
     let is_of_client = |committed: i64| committed <= *log.end() && own_commit != Some(committed);
     match destination {
         Some(committed) if committed == offset => OffsetVerdict::Equal,
@@ -101,9 +101,9 @@ pub fn config_changes(
     to_set.chain(to_remove).collect()
 }
 
-/// True if a stop moves a copied group to the `start` of a log. With a lower offset at the
-/// `destination`, or with none, its consumers would apply `auto.offset.reset`. If the last commits
-/// `are_copied`, a group without an offset has none at the source either.
+/// True if a switch or failover must move a synced group to the `start` of a log. With a lower
+/// offset on the `destination`, or none, its consumers would apply `auto.offset.reset`. If the
+/// final offsets `are_copied`, a group without an offset has none on the source either.
 pub fn goes_to_start(destination: Option<i64>, start: i64, are_copied: bool) -> bool {
     destination.map_or(!are_copied, |offset| offset < start)
 }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_are_copied_into_the_log_that_is_there() {
+    fn synced_offsets_are_clamped_to_the_destination_log() {
         let commit = |offset, exact| OffsetVerdict::Commit { offset, exact };
         for (what, source, here, ours, log, verdict) in [
             ("the first time", 90, None, None, 0..=100, commit(90, true)),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn configs_follow_the_source_and_only_copies_are_removed() {
+    fn group_configs_follow_the_source_and_only_synced_keys_are_removed() {
         let values = |all: &[(&str, &str)]| -> Values {
             all.iter()
                 .map(|&(key, value)| (key.into(), value.into()))
@@ -268,7 +268,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_commit_is_outside_of_the_log_or_below_a_foreign_commit(
+        fn a_synced_offset_is_within_the_log_and_never_rewinds_a_client(
             source in 0_i64..100, here in prop::option::of(0_i64..100), ours in prop::option::of(0_i64..100),
             start in 0_i64..50, length in 0_i64..50,
         ) {

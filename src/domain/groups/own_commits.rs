@@ -1,34 +1,35 @@
-//! Tells truemirror's commits of a group from the commits of other clients, and decides when the
-//! state topic must hear of them. Must not decide which offsets are committed.
+//! Tracks which of a group's offsets on the destination were committed by truemirror rather than by
+//! a client. The offset sync may move its own offsets backward, but not those of a client.
 //!
-//! A record precedes each commit, so that the next process knows the commit. A record for every
-//! commit of a busy group would flood the state topic. The record of such a group says that every
-//! offset in its partitions is truemirror's, until the group rests or another client commits. A
-//! process that starts from this record can take another client's commit for its own. The group
-//! then reads records again, and skips none.
+//! Each offset is recorded in the state topic before it is committed, so that it is recognized
+//! after a restart. Doing that for every offset of a *busy* group would flood the state topic. Such
+//! a group gets a wildcard record instead, which says that every offset in its partitions is
+//! truemirror's, until the group goes idle or a client commits. A process that starts from a
+//! wildcard record can mistake a client's offset for its own. The group then reprocesses records,
+//! but skips none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::state_topic::group_records::{ANY_OFFSET, OwnCommits};
 
-/// A group is busy after more changes of its offsets without a rest.
+/// A group is busy if its offsets change more often than this without an idle period.
 const EXACT_CHANGES: u32 = 3;
 
-/// A group rests if its offsets have not changed for this long.
+/// A group is idle if its offsets have not changed for this long.
 const REST: Duration = Duration::from_secs(3_600);
 
 /// An offset for each of some partitions of a topic.
 pub type TopicOffsets = BTreeMap<i32, i64>;
 
-/// The commits of one group in one destination topic, as the process knows them.
+/// The committed offsets of one group in one destination topic, as this process knows them.
 #[derive(Clone, Debug)]
 pub struct Tracker {
     /// The record in the state topic.
     record: Option<OwnCommits>,
-    /// Partition and offset of our last commits, and of the commits in flight.
+    /// The partition and offset of what we committed last, and of the requests in flight.
     own_commits: BTreeSet<(i32, i64)>,
-    /// How often the offsets have changed since the last rest.
+    /// How often the offsets have changed since the group was last idle.
     changes: u32,
     changed_at: Duration,
 }
@@ -63,7 +64,7 @@ impl Tracker {
         self.changes = 0;
     }
 
-    /// True if truemirror may replace this commit by a lower offset.
+    /// True if truemirror may replace this committed offset with a lower one.
     pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.own_commits.contains(&(partition, offset))
     }
@@ -79,7 +80,7 @@ impl Tracker {
     ) -> Option<OwnCommits> {
         self.count_change(commits, now);
 
-        // A commit that the destination does not show any more was replaced, or never arrived.
+        // An offset that the destination no longer shows was replaced, or was never committed.
         self.own_commits
             .retain(|(partition, offset)| at_destination.get(partition) == Some(offset));
         self.own_commits.extend(
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_group_costs_four_records_however_often_the_process_starts() {
+    fn a_busy_group_writes_only_four_state_records_despite_restarts() {
         let mut group = Group::new();
         for offset in 0..10_000 {
             group.commit(offset);
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn another_client_is_noticed_after_a_restart_unless_the_group_was_busy() {
+    fn a_client_offset_is_recognized_after_a_restart_unless_the_group_was_busy() {
         for (commits, rests, is_ours) in [(3, false, false), (4, false, true), (4, true, false)] {
             let mut group = Group::new();
             (0..commits).for_each(|offset| group.commit(offset));
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn another_client_that_a_process_has_seen_stays_known() {
+    fn a_client_offset_seen_before_a_restart_is_still_recognized() {
         let mut group = Group::new();
         (0..10).for_each(|offset| group.commit(offset));
         group.here.insert(0, 80);
@@ -222,7 +223,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn our_commit_is_known_after_every_kill(steps in prop::collection::vec((0..5, 0_i64..9), 0..40)) {
+        fn our_own_offsets_are_recognized_after_a_crash_at_any_step(steps in prop::collection::vec((0..5, 0_i64..9), 0..40)) {
             let mut group = Group::new();
             group.commit(0);
             for (step, offset) in steps {

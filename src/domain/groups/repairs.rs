@@ -1,23 +1,24 @@
-//! Decides where a group goes on after a repair has cut or deleted its topic. Must not read or
-//! change a commit.
+//! Decides where a consumer group resumes after a repair has truncated a diverged topic, or deleted
+//! and recreated it.
 //!
-//! Kafka deletes the commits of a topic with the topic. So before the deletion, the record of each
-//! group gets the offset at which the group goes on: as its limit, and as its highest own commit.
-//! The new topic is empty at first, and a commit behind its end would cause a reset. So the commit
-//! follows the end of the copy until it has reached this offset.
+//! Kafka deletes a topic's consumer offsets along with the topic. So before the deletion, the
+//! offset at which each group should resume (its *goal*) is saved in the group's state record, both
+//! as its limit and as the highest offset that truemirror committed. The new topic starts out
+//! empty, and an offset past its end would cause a reset. The committed offset therefore follows
+//! the end of the copy until it reaches the goal.
 
 use std::ops::RangeInclusive;
 
 use crate::state_topic::group_records::{OffsetsByPartition, OwnCommits};
 
-/// The offset at which a group goes on. The records from `cut` on are replaced by those of the
-/// source, which has none in front of `source_start`.
+/// The offset at which a group resumes. The records from `cut` on are replaced by those of the
+/// source, which has none before `source_start`.
 pub fn offset_after_repair(committed: i64, cut: i64, source_start: i64) -> i64 {
     committed.min(cut).max(source_start)
 }
 
-/// The record of a group whose topic is about to be deleted. An `earlier` limit that the group has
-/// not got yet still holds.
+/// The state record of a group whose topic is about to be deleted. An `earlier` limit that the
+/// group has not reached yet still applies.
 pub fn record_before_deletion(earlier: &OwnCommits, goals: &OffsetsByPartition) -> OwnCommits {
     let earlier_goals = earlier.limits.keys().filter_map(|partition| {
         let goal = recorded_goal(earlier, *partition)?;
@@ -35,8 +36,8 @@ pub fn record_before_deletion(earlier: &OwnCommits, goals: &OffsetsByPartition) 
     }
 }
 
-/// The limit of a partition, if the group has read up to it. The record of a truncation has the
-/// commit behind the limit too, and the group still has this commit.
+/// The limit of a partition, if the group has read up to it. After a truncation, the record also
+/// has the offset past the limit, which the group still has.
 fn recorded_goal(record: &OwnCommits, partition: i32) -> Option<i64> {
     let limit = record.limits.get(&partition)?;
     let mut of_partition = record.offsets.range((partition, 0)..=(partition, i64::MAX));
@@ -44,16 +45,16 @@ fn recorded_goal(record: &OwnCommits, partition: i32) -> Option<i64> {
     (highest == limit).then_some(*limit)
 }
 
-/// The offset that a group has lost with its topic, and has not got back yet. A client that has
-/// committed in the new topic goes on by itself.
+/// The offset that a group lost with its topic, and that has not been restored yet. `None` if a
+/// client has committed in the new topic, because it then continues on its own.
 pub fn lost_offset(record: &OwnCommits, partition: i32, current: Option<i64>) -> Option<i64> {
     let goal = recorded_goal(record, partition)?;
     let is_on_the_way = |offset| offset < goal && record.offsets.contains(&(partition, offset));
     current.is_none_or(is_on_the_way).then_some(goal)
 }
 
-/// The next commit on the way to a [lost offset](lost_offset). Adds it to the `record`, which must
-/// be written before the commit.
+/// The next offset to commit toward a [lost offset](lost_offset). Adds it to the `record`, which
+/// must be written before the commit.
 pub fn step_towards(
     goal: i64,
     record: &mut OwnCommits,
@@ -66,7 +67,7 @@ pub fn step_towards(
     record.offsets.retain(|&(index, recorded)| {
         index != partition || recorded == goal || Some(recorded) == current
     });
-    // A log start behind the goal becomes the goal, because the records in front of it are gone.
+    // A log start offset past the goal becomes the goal, because the records before it are gone.
     record.offsets.insert((partition, offset));
     record.limits.insert(partition, goal.max(offset));
     offset
@@ -77,14 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_goes_on_at_its_commit_unless_the_records_there_are_gone() {
+    fn a_group_resumes_at_its_offset_unless_the_repair_removed_those_records() {
         for (committed, wanted) in [(70, 70), (150, 100), (10, 20)] {
             assert_eq!(offset_after_repair(committed, 100, 20), wanted);
         }
     }
 
     #[test]
-    fn a_lost_commit_follows_the_copy_up_to_its_old_offset() {
+    fn an_offset_lost_in_a_recreation_is_restored_as_the_topic_refills() {
         let mut record = record_before_deletion(&OwnCommits::default(), &[(0, 70)].into());
         let mut current = None;
         for (log, wanted) in [(0..=0, 0), (0..=30, 30), (40..=50, 50), (40..=200, 70)] {
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_start_behind_the_old_offset_takes_its_place() {
+    fn a_lost_offset_below_the_log_start_is_restored_to_the_log_start() {
         let mut record = record_before_deletion(&OwnCommits::default(), &[(0, 70)].into());
         assert_eq!(step_towards(70, &mut record, 0, None, &(90..=200)), 90);
         assert_eq!(lost_offset(&record, 0, None), Some(90));
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_gives_no_group_a_commit() {
+    fn a_truncation_leaves_no_offsets_to_restore() {
         let mut record = OwnCommits::inherited([(0, 150), (1, 30)], &[(0, 100)].into());
         record.limits.extend([(1, 100), (2, 100)]);
         for (partition, current) in [(0, None), (0, Some(50)), (1, Some(30)), (2, None)] {
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_repair_keeps_the_limits_that_are_still_due() {
+    fn a_second_repair_keeps_the_offsets_that_are_not_restored_yet() {
         let first = record_before_deletion(&OwnCommits::default(), &[(0, 70), (1, 40)].into());
         let second = record_before_deletion(&first, &[(0, 200), (2, 5)].into());
         assert_eq!(second.limits, [(0, 70), (1, 40), (2, 5)].into());

@@ -1,10 +1,9 @@
-//! Decides where a share group can go on in a copy of a partition, and how many finished records it
-//! gets again from there. Must not read a cluster.
+//! Decides where a share group (KIP-932) can resume in a mirrored partition, and how many records
+//! that it has already finished will be delivered again.
 //!
-//! A broker stores a start offset, and the number of finished records behind it. It stores both
-//! before it moves the start offset past these records, so the start offset trails by the last
-//! acknowledgement for as long as the group rests. Only a start offset can be set at another
-//! cluster.
+//! A broker stores a start offset, and the number of finished records after it. It stores both
+//! before it moves the start offset past these records, so while the group is idle, the start
+//! offset trails by the last acknowledgement. Only a start offset can be set on another cluster.
 //!
 //! The number shows in the lag. The coordinator reads the stored state, then the high watermark,
 //! and reports `high watermark - start offset - finished records`
@@ -36,12 +35,13 @@ pub struct FinishedRange {
     pub end: i64,
 }
 
-/// How far a share group has got in a partition.
+/// How far a share group has progressed in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareProgress {
-    /// The start offset for a copy. The group has finished all records in front of it.
+    /// The start offset for a copy. The group has finished all records before it.
     pub position: i64,
-    /// The most finished records at or behind `position`. `None` without a high watermark.
+    /// The maximum number of finished records at or after `position`. `None` without a high
+    /// watermark.
     pub most_repeats: Option<i64>,
     /// The next reading needs this range, because a lag above 0 does not say which records are
     /// finished.
@@ -55,7 +55,7 @@ impl ShareReading {
         let finished = self.range_without_lag().or(earlier);
         let position = finished.map_or(self.after.start_offset, |range| range.end);
 
-        // With an unknown lag, the group may have finished any record behind its position.
+        // With an unknown lag, the group may have finished any record after its position.
         let lag_before = self.before.and_then(|before| before.lag);
         let least_lag = lag_before.min(self.after.lag).unwrap_or(0);
         let most_repeats = self.high_watermark.map(|end| {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lag_of_0_after_the_high_watermark_moves_the_position() {
+    fn a_share_group_position_advances_only_if_its_lag_is_zero() {
         // (case, [lag, high watermark, lag], position, most repeats)
         for (case, facts, position, repeats) in [
             ("all finished", [0, 200, 0], 200, 0),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_range_holds_until_the_state_of_the_group_changes() {
+    fn a_finished_range_is_reused_until_the_share_group_state_changes() {
         // (case, start offset, [lag, high watermark, lag], position, most repeats)
         for (case, start_offset, facts, position, repeats) in [
             ("new records", 100, [50, 250, 50], 200, 0),

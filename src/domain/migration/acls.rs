@@ -1,9 +1,10 @@
-//! Keeps the source from changing the permissions of applications that have moved to the
-//! destination. Must not compute the changes of a round: `job_steps` does.
+//! Restricts the ACL sync during a migration in waves, so that the source cannot change the
+//! permissions of applications that have already moved to the destination. `job_steps` computes the
+//! changes that are filtered here.
 //!
-//! An ACL of a group or a transactional id does not say which topics its application uses. While
-//! both clusters have active topics, such an ACL may be granted from the other cluster, but it is
-//! never taken away from there.
+//! An ACL on a group or transactional ID does not show which topics its application uses. While
+//! both clusters have active topics, the sync may therefore grant such an ACL, but never revokes
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use crate::side::{BySide, Side};
 /// The topics that applications use on each cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveTopics {
-    /// Includes the finished topics, whose applications still run.
+    /// Includes topics for which `truemirror finish` has ended mirroring; their applications still
+    /// run.
     pub by_side: BySide<BTreeSet<Arc<str>>>,
     finished: BTreeMap<Arc<str>, Side>,
 }
@@ -81,7 +83,8 @@ impl ActiveTopics {
     pub(crate) fn restrict(&self, changes: &mut AclChanges, copied: &BTreeSet<AclRule>) {
         let is_staying = |rule: &AclRule| self.users(rule) == Users::Staying;
 
-        // A record without its ACL would look like a revocation, so it must follow the creation.
+        // A recorded ACL that does not exist would look revoked, so it is recorded only after its
+        // creation.
         changes
             .own
             .retain(|rule| is_staying(rule) || !changes.create.contains(rule));
@@ -91,8 +94,8 @@ impl ActiveTopics {
         changes.remove.retain(is_staying);
     }
 
-    /// The revocations on the source that do not reach the destination, although they may be meant
-    /// for a staying application.
+    /// The revocations on the source that are not synced, although they may be meant for an
+    /// application that has not moved.
     pub fn withheld<'a>(
         &self,
         acls: BySide<&'a BTreeSet<AclRule>>,
@@ -178,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_on_the_source_reaches_only_staying_topics() {
+    fn an_acl_revoked_on_the_source_is_removed_only_for_unmoved_topics() {
         let acls = BySide {
             source: &BTreeSet::new(),
             destination: &rules(),
@@ -211,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_denial_locks_out_no_moved_application() {
+    fn a_new_deny_acl_is_not_synced_if_it_could_lock_out_a_moved_application() {
         let deny = |rule| AclRule {
             permission: Permission::Deny,
             ..rule

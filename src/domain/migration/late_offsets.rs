@@ -1,9 +1,11 @@
-//! Decides which offsets a group takes along when it moves later than one of its topics. Must not
-//! read or commit an offset.
+//! Handles a consumer group that keeps reading a topic on the old cluster after the topic was
+//! switched, and moves later. It decides which of the group's offsets to *carry* over to the new
+//! cluster.
 //!
-//! Offsets are identical, so the progress on the old cluster counts on the new one as far as both
-//! logs are equal. It is carried only forward, and only over truemirror's own copy. So a group never
-//! skips a record, and never loses progress or a reset on the new cluster.
+//! Offsets are identical on both clusters, so progress on the old one is valid on the new one as
+//! far as both logs match. An offset is only ever moved forward, and only replaces one that
+//! truemirror committed. A group therefore never skips a record, and never loses progress or a
+//! reset on the new cluster.
 
 /// The committed offsets of a group in one partition of a moved topic.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +16,7 @@ pub struct LateOffset {
     pub is_copy: bool,
 }
 
-/// Why a group does not get its whole progress.
+/// Why a group's progress is not carried over in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeftOut {
     NotSwitched,
@@ -103,7 +105,7 @@ mod tests {
     };
 
     #[test]
-    fn progress_is_carried_over_a_copied_or_an_expired_offset() {
+    fn a_late_group_offset_replaces_a_synced_or_expired_offset() {
         let expired = LateOffset {
             on_new: None,
             is_copy: false,
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn no_offset_goes_back() {
+    fn a_late_group_offset_is_never_moved_backward() {
         assert_eq!(
             LateOffset {
                 on_old: 300,
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_offset_stops_where_the_logs_may_differ() {
+    fn a_late_group_offset_is_capped_where_the_logs_may_differ() {
         for (equal_end, commit) in [(400, Some(400)), (385, None), (0, None)] {
             let left_out = Some(LeftOut::LogsDiffer);
 
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_left_out_has_a_cause() {
+    fn a_late_group_offset_that_is_not_synced_has_a_reason() {
         for (offset, facts, cause) in [
             (
                 LateOffset {

@@ -1,4 +1,5 @@
-//! Says on which cluster a group reads a topic, and how far it is. Must not change an offset.
+//! Works out, during a migration, on which cluster a consumer group reads a topic, how much lag it
+//! has, and how far its offsets on the other cluster trail.
 
 use crate::side::{BySide, Side};
 use crate::state_topic::group_records::OffsetsByPartition;
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_group_reads_the_cluster_with_its_higher_offsets() {
+    fn an_idle_group_is_attributed_to_the_cluster_with_its_higher_offsets() {
         let stayed = GroupPosition {
             reads_on: Side::Source,
             lag: Some(20),

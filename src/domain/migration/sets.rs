@@ -1,5 +1,5 @@
-//! Finds the topics that should move together: those that share a group, and the internal topics of
-//! one Kafka Streams application. Must not know the active cluster of a topic.
+//! Finds the topics that should move together in a migration: those that one consumer group reads,
+//! and the internal topics of one Kafka Streams application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_join_topics_across_several_steps() {
+    fn topics_that_share_consumer_groups_are_grouped_transitively() {
         assert_eq!(
             sets("a b c d", &[("one", "a d"), ("two", "d b")]),
             ["a b d", "c"]
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_not_mirrored_joins_nothing() {
+    fn an_unmirrored_topic_does_not_link_two_topic_sets() {
         assert_eq!(
             sets("a b", &[("one", "a other"), ("two", "b other")]),
             ["a", "b"]

@@ -1,5 +1,6 @@
-//! The stable codes of reasons. Code decides by them, and `docs/reference/reasons.md` has a heading
-//! with the remedy of each. Must not word a reason.
+//! The stable codes that identify why something has failed or is waiting, such as
+//! `records-missing`. Program logic branches on these codes, never on message text.
+//! `docs/reference/reasons.md` describes each one and its remedy.
 
 macro_rules! codes {
     ($($variant:ident = $name:literal,)*) => {

@@ -1,4 +1,5 @@
-//! Completes the command that a remedy names.
+//! Adds the mirror and topic arguments to the `truemirror recover` command that an error message
+//! suggests, so that operators can paste it.
 
 /// Adds mirror and topic to the command in a reason, so that operators can paste it. Does not
 /// change a complete command.
@@ -18,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_in_a_reason_is_completed_once() {
+    fn the_suggested_recover_command_gets_its_arguments_only_once() {
         let complete = "remove it, then truemirror recover --mirror m --topics t";
         let reason = with_command("remove it, then truemirror recover", "m", "t");
         assert_eq!(reason, complete);

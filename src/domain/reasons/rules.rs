@@ -1,5 +1,6 @@
-//! The one table of what each code means for the commands, the log and the status page. Must not
-//! word a reason.
+//! The single table of how each reason code affects the commands (`check`, `switch`, `failover`,
+//! `finish`), the log and the status page. A *finding* is a problem that the readiness check
+//! reports with one of these codes.
 
 use super::Code;
 
@@ -13,22 +14,22 @@ pub struct Rules {
     pub loss: LossEffect,
     /// The finding blocks a switch in either direction of a pair.
     pub concerns_both_mirrors: bool,
-    /// Only a running process ends the finding.
+    /// Only a running truemirror process can resolve the finding.
     pub needs_process: bool,
-    /// The consumer offsets of the finding's topics are not copied.
+    /// The consumer offsets of the finding's topics are not synced.
     pub halts_copy: bool,
     /// The age of the consumer offsets leaves out the groups of this finding.
     pub offsets_differ: bool,
-    /// A switch waits for the end of the finding, so it prints no warning.
+    /// A switch waits until the finding is resolved, so it prints no warning.
     pub is_awaited_by_switch: bool,
-    /// A switch cannot complete while the finding lasts, and cannot end it either. So its dry run
-    /// fails, even if the finding may pass by itself.
+    /// A switch cannot complete while the finding lasts, and cannot resolve it either. So its dry
+    /// run fails, even if the finding may be temporary.
     pub stalls_switch: bool,
     /// The regular inspection logs the finding, because no other part of the process does.
     pub is_logged: bool,
-    /// The code is the state of a repair. It changes while the difference stays.
+    /// The code describes the state of a repair. It changes while the underlying divergence stays.
     pub is_of_repair: bool,
-    /// A repair has the partition, so it goes on without `recover`.
+    /// The partition is being repaired, so it resumes without `recover`.
     pub ends_by_repair: bool,
     /// The remedy can be a new destination topic. `recover` must then compare both logs, or their
     /// beginning would count as a gap.
@@ -38,9 +39,10 @@ pub struct Rules {
 /// The row that `check` prints for a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InCheck {
-    /// Another row has the fact, or it is no fault of the setup.
+    /// Another row already reports it, or it is not a problem with the setup.
     NoRow,
-    /// Only a note gets a row, because the row `pair` has the graver findings.
+    /// Gets a row only at the severity of a note, because the `pair` row has the more serious
+    /// findings.
     WarnsOfNote,
     /// Only a pair that has run gets a row, because an operator checks before starting a process.
     WarnsOfStartedPair,
@@ -62,7 +64,7 @@ pub enum InFailover {
 /// The effect of a finding on `finish`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InFinish {
-    /// The command has its own check, or the finding ends with the mirroring.
+    /// The command has its own check, or the finding disappears once mirroring ends.
     Omitted,
     WarnsOfTask,
     Warns,
@@ -76,7 +78,7 @@ pub enum OnPage {
     Ordinary,
     /// The copy is slow, and an operator can speed it up.
     SlowFill,
-    /// The copy does not end without an operator.
+    /// The copy cannot complete without an operator.
     BlockedFill,
 }
 
@@ -84,7 +86,8 @@ pub enum OnPage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossEffect {
     None,
-    /// While the finding blocks a switch, the source has topics that no failover moves or counts.
+    /// While the finding blocks a switch, the source has topics that a failover would neither move
+    /// nor count.
     LeavesTopicsOut,
     /// The loss can exceed the count of the copied topics.
     Unknown,

@@ -1,4 +1,6 @@
-//! A reason as a value. Must not know its stored form: `wire::reason_text` does.
+//! A *reason* tells the operator why a partition, topic or switch has failed or is waiting. It has
+//! a stable code, a description, and optionally a remedy. `wire::reason_text` converts it to and
+//! from its stored text.
 
 use super::Code;
 use super::command::with_command;
@@ -7,7 +9,7 @@ use super::command::with_command;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reason {
     pub label: Option<Label>,
-    /// The label of the difference, while `label` has the state of its repair.
+    /// The label of the underlying divergence, while `label` describes the state of its repair.
     pub cause: Option<Label>,
     /// What has happened, in words.
     pub facts: String,
@@ -23,21 +25,21 @@ pub enum Label {
     Known(Code),
     /// The name of a code that only a later version knows. It is passed on unchanged.
     Later(String),
-    /// The code that fits the words of a reason that was stored without one. It is never stored.
+    /// The code inferred from the text of a reason that was stored without one. It is never stored.
     Inferred(Code),
 }
 
 /// What keeps truemirror from repairing a destination topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepairObstacle {
-    /// truemirror tries again until the obstacle is gone.
+    /// truemirror retries until the blocker is gone.
     Waits(String),
-    /// An operator must remove the obstacle.
+    /// An operator must remove the blocker.
     GivenUp(String),
 }
 
-/// Converts between a reason and the text that records and released types have in its place.
-/// `wire` has the two functions, and `domain` cannot depend on it.
+/// Converts between a reason and the text that represents it in state records and released types.
+/// The two functions are in `wire`, on which `domain` cannot depend.
 #[derive(Clone, Copy, Debug)]
 pub struct ReasonCodec {
     pub encode: fn(&Reason) -> String,
@@ -74,7 +76,7 @@ impl Reason {
         }
     }
 
-    /// Adds a remedy, behind the one that the reason may have.
+    /// Appends a remedy to any that the reason already has.
     #[must_use]
     pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         let remedy = remedy.into();
@@ -92,7 +94,7 @@ impl Reason {
         self
     }
 
-    /// Puts the code of a repair in front. The present label becomes the cause.
+    /// Labels the reason with the code of a repair. The current label becomes the cause.
     #[must_use]
     pub fn under_repair(self, code: Code) -> Self {
         let difference = self.without_repair();
@@ -103,7 +105,7 @@ impl Reason {
         }
     }
 
-    /// The reason without the code and the obstacle of a repair. The cause becomes the label.
+    /// The reason without the code and the blocker of a repair. The cause becomes the label.
     #[must_use]
     pub fn without_repair(self) -> Self {
         let is_repair =
@@ -134,7 +136,8 @@ impl Reason {
         }
     }
 
-    /// One reason of several, with the label of the first that has one. `None` without any part.
+    /// Combines several reasons into one, with the first label among them. `None` if there are
+    /// none.
     pub fn join(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
         parts.into_iter().reduce(|first, second| Self {
             facts: format!("{}; {}", first.message(), second.message()),
@@ -160,7 +163,8 @@ impl Reason {
         self.code() == Some(code)
     }
 
-    /// True if a repair runs, and no operator has anything to do. A foreign writer must be stopped.
+    /// True if a repair is running and needs no operator. A foreign writer does: it must be
+    /// stopped.
     pub fn is_repaired_unaided(&self) -> bool {
         let runs = matches!(
             self.code(),
@@ -193,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn joined_reasons_have_one_code() {
+    fn joined_reasons_keep_the_first_code() {
         let parts = [
             Reason::without_code("a"),
             Reason::new(Code::SlowHoles, "b"),
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_codes_of_repairs_replace_each_other_and_keep_the_cause() {
+    fn a_new_repair_code_replaces_the_old_one_and_keeps_the_cause() {
         let difference = Reason::new(Code::DestinationAhead, "x");
         let waits = difference
             .clone()
@@ -219,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_is_completed_once() {
+    fn a_remedy_gets_the_recover_arguments_only_once() {
         let reason = Reason::without_code("x")
             .with_remedy("run truemirror recover")
             .with_command("m", "t");

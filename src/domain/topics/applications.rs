@@ -1,5 +1,5 @@
-//! Recognises the internal topics of Kafka Streams, Kafka Connect and schema registries. Must not
-//! decide what follows from it.
+//! Recognizes the internal topics of Kafka Streams, Kafka Connect and schema registries by their
+//! names.
 
 use std::fmt;
 
@@ -49,7 +49,7 @@ fn is_of_streams(topic: &str) -> bool {
     is_of_join || ENDINGS.iter().any(|ending| topic.ends_with(ending))
 }
 
-/// True for the word `connect` in front of the word for one of a worker's three topics.
+/// True if the word `connect` is followed by the word for one of a worker's three topics.
 fn is_of_connect(words: &[&str]) -> bool {
     const STORES: [&str; 6] = [
         "offset", "offsets", "config", "configs", "status", "statuses",
@@ -58,8 +58,8 @@ fn is_of_connect(words: &[&str]) -> bool {
     after_connect.any(|word| STORES.contains(word))
 }
 
-/// True for the default of Confluent's registry and Karapace, or for that of Apicurio. A copy can
-/// have a topic prefix in front of these names.
+/// True for the default topic of Confluent's registry and Karapace, or that of Apicurio. A mirrored
+/// topic may have a prefix before these names.
 fn is_of_registry(topic: &str) -> bool {
     let unprefixed = topic.rsplit(['.', '-']).next().unwrap_or(topic);
     unprefixed.starts_with("_schemas") || topic.ends_with("kafkasql-journal")
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn internal_topics_are_known_by_their_names() {
+    fn internal_topics_are_recognized_by_their_names() {
         for (topic, application) in [
             ("bank-sums-changelog", Some(Streams)),
             ("eu.bank-by-account-repartition", Some(Streams)),

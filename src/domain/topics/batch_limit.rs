@@ -1,5 +1,6 @@
-//! A destination can cap `max.message.bytes` below the source's value. The copy then gets the
-//! largest accepted value, and only a batch above it fails. Must not send requests.
+//! Handles a destination cluster that caps `max.message.bytes` below the source's value. The
+//! mirrored topic then gets the largest value that the cluster accepts, and only a larger batch
+//! fails.
 
 use super::desired::{MAX_MESSAGE_BYTES, SourceConfigs, Values, max_message_bytes};
 use crate::side::BySide;
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_search_finds_the_exact_cap_whatever_another_topic_had() {
+    fn the_search_finds_the_exact_message_size_cap_despite_a_wrong_guess() {
         for cap in [DEFAULT_BATCH_LIMIT + 1, 2_000_000, 8 << 20, (10 << 20) - 1] {
             for earlier in [0, 1_500_000, 9 << 20, i64::MAX] {
                 let (found, requests) = search(cap, DEFAULT_BATCH_LIMIT, earlier);
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_cap_and_a_fixed_value_need_no_search() {
+    fn a_known_or_fixed_message_size_cap_takes_at_most_two_requests() {
         assert_eq!(search(8 << 20, DEFAULT_BATCH_LIMIT, 8 << 20), (8 << 20, 2));
         assert_eq!(search(8 << 20, 8 << 20, 0), (8 << 20, 1));
         assert_eq!(search(0, DEFAULT_BATCH_LIMIT, 0), (DEFAULT_BATCH_LIMIT, 1));

@@ -1,8 +1,10 @@
-//! The configs of a topic while holes of its partitions are filled in bulk and cleaned. Must not
-//! read or change configs.
+//! The temporary topic configs for a *bulk fill*. To keep offsets identical in a compacted topic,
+//! truemirror fills its holes with placeholder records (*fillers*), and lets the log cleaner remove
+//! them. The stages need different configs: `Filling` turns compaction off, `Closing` rolls the
+//! segment, and `Cleaning` makes the cleaner run.
 //!
-//! The topic's record gets the values to restore before the first change, and loses them after the
-//! last change. So the record alone says whether these configs may have truemirror's values.
+//! The values to restore are added to the topic's state record before the first change, and removed
+//! after the last. So the record alone shows whether these configs may have truemirror's values.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -38,10 +40,10 @@ pub fn excluded_key(config_exclude: impl Fn(&str) -> bool) -> Option<String> {
     ))
 }
 
-/// The keys that are not held otherwise.
+/// The keys that truemirror overrides only during a bulk fill.
 const ADDED_KEYS: [&str; 4] = [DIRTY_RATIO, COMPACTION_LAG, SEGMENT_MS, DELETE_DELAY];
 
-/// The held policy of a compacted topic.
+/// The `cleanup.policy` override of a compacted topic while it is mirrored.
 const COMPACTED: &str = "compact,delete";
 
 /// With `segment.ms=1` every append of the topic makes a segment. It is in force for at most this
@@ -69,7 +71,7 @@ pub fn compaction_lag_ms(in_force: &Values) -> i64 {
 pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {
         FillStage::None | FillStage::Prefix => &[],
-        // A compacted topic refuses records without a key. A segment that began near the end of the
+        // A compacted topic rejects records without a key. A segment that began near the end of the
         // fill could be too young to roll.
         FillStage::Filling => &[(POLICY, "delete"), (SEGMENT_MS, "9223372036854775807")],
         FillStage::Closing => &[
@@ -105,16 +107,16 @@ pub fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
     })
 }
 
-/// The stage whose configs a topic needs: the earliest stage of its partitions. A partition that
-/// stands still must not keep the cleaner off, so it counts as `Cleaning`. Each partition comes
-/// with whether it has the leaders that it needs.
+/// The stage whose configs a topic needs: the earliest stage of its partitions. A stalled partition
+/// must not keep the cleaner off, so it counts as `Cleaning`. Each partition is paired with whether
+/// it has the leaders that it needs.
 pub fn topic_stage<'p>(
     desired: DesiredState,
     partitions: impl IntoIterator<Item = (&'p PartitionValue, bool)>,
 ) -> FillStage {
     let stage_of = |value: &PartitionValue, is_led: bool| match (desired, value.state) {
         _ if !is_led => FillStage::Cleaning,
-        // A stop goes on under any desired state.
+        // A stop continues under any desired state.
         (_, PartitionState::Stopping) => value.fill_stage,
         (DesiredState::Paused, _) | (_, PartitionState::Failed) => FillStage::Cleaning,
         _ => value.fill_stage,
@@ -139,8 +141,8 @@ fn has_key(restored: &[ConfigChange], key: &str) -> bool {
         .any(|(recorded_key, _)| **recorded_key == *key)
 }
 
-/// Gives the values of a source topic the policy that it has after its bulk fill. No mirror copies
-/// the topic before.
+/// Replaces the `cleanup.policy` of a source topic that is being bulk filled with the one it will
+/// have afterward. No mirror replicates the topic before then.
 pub fn undo_filling(in_force: &mut Values, restored: &[ConfigChange]) {
     if is_recorded(restored) && is_in_force(FillStage::Filling, in_force) {
         in_force.insert(POLICY.into(), COMPACTED.into());
@@ -225,17 +227,17 @@ pub fn cleaner_fault(configs: &Values) -> Option<String> {
         .then(|| format!("may be off: the broker shows neither {ENABLE} nor {THREADS}"))
 }
 
-/// The recent times in which a topic had the configs of `Closing`. Times count from any fixed
-/// moment.
+/// Limits how long a topic has the `Closing` configs, by tracking the recent periods in which it
+/// had them. Times count from any fixed moment.
 #[derive(Clone, Debug, Default)]
 pub struct Rolls {
     times: VecDeque<Range<Duration>>,
-    /// The last of the times goes on.
+    /// The last period is still ongoing.
     is_open: bool,
 }
 
 impl Rolls {
-    /// The stage whose configs to set now: `Cleaning` in place of a `Closing` that has used up its
+    /// The stage whose configs to set now: `Cleaning` instead of a `Closing` that has used up its
     /// time.
     pub fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
         if self.is_open
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_stage_of_a_working_partition_decides() {
+    fn a_topic_gets_the_configs_of_the_earliest_fill_stage_of_its_partitions() {
         use DesiredState::{Mirroring, Paused, Stopped};
         use FillStage::{Cleaning, Closing, Filling, Prefix};
         use PartitionState::{Failed, LogTruncation as Works, Stopping};
@@ -322,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_may_spell_the_values_in_its_own_way() {
+    fn config_values_match_even_if_the_broker_formats_them_differently() {
         let mut shown = values(stage_configs(FillStage::Closing));
         shown.insert(COMPACTION_LAG.into(), "5000".into());
         shown.extend(values(&[(DIRTY_RATIO, "0.0"), (POLICY, "delete,compact")]));
@@ -334,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_a_stage_does_not_set_get_their_usual_values() {
+    fn configs_that_a_fill_stage_does_not_need_are_restored() {
         let closing = values(stage_configs(FillStage::Closing));
         let usual = values(&[(POLICY, COMPACTED), (COMPACTION_LAG, "5000")]);
         let back = "min.cleanable.dirty.ratio= min.compaction.lag.ms=5000 segment.ms= \
@@ -366,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_keeps_the_first_values_until_it_forgets_them() {
+    fn the_values_to_restore_are_recorded_once_and_kept_until_the_fill_ends() {
         let mut restored = recorded();
         record(&mut restored, |_| Some("1".into()));
         assert_eq!(restored, recorded());
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cleaner_that_would_not_work_is_named() {
+    fn a_disabled_or_slow_log_cleaner_is_reported() {
         for (configs, fault) in [
             (
                 &[(ENABLE, "true"), (THREADS, "1"), (BACKOFF, "15000")][..],
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_roll_for_ten_seconds_in_a_minute() {
+    fn segment_rolling_is_limited_to_ten_seconds_per_minute() {
         let mut rolls = Rolls::default();
         let mut is_rolling = |second: &u64| {
             rolls.limit(FillStage::Closing, Duration::from_secs(*second)) == FillStage::Closing
@@ -418,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_closing_leaves_time_for_the_next_partition() {
+    fn a_short_segment_roll_leaves_time_for_the_next_partition() {
         let mut rolls = Rolls::default();
         for second in 0..16 {
             let stage = [FillStage::Closing, FillStage::Cleaning][second % 2];

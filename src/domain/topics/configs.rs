@@ -1,5 +1,8 @@
-//! Compares the configs of mirrored topics, and decides when to send changes. Must not read or
-//! change configs.
+//! The decisions of the topic config sync: which configs to change on the destination, and when to
+//! retry a change that was rejected or had no effect. The caller sends the requests.
+//!
+//! *Held* configs are overrides that truemirror sets while a topic is mirrored, such as unlimited
+//! retention. `stop` (a switch or failover) restores their real values.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -10,10 +13,10 @@ use crate::topics::desired::{
     ConfigChange, HeldRule, SourceConfigs, Values, held_configs, missing_holds,
 };
 
-/// Retry refused configs after this time, because the rules of the destination may have changed.
+/// Retry rejected configs after this time, because the destination's policy may have changed.
 const REFUSED_FOR: Duration = Duration::from_secs(3_600);
 
-/// Pause also after this many accepted changes without an effect.
+/// Also back off after this many accepted changes that had no effect.
 const TRIES: u32 = 3;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -92,7 +95,7 @@ pub fn differences(
     changes
 }
 
-/// New values that `stop` sets back for held configs, if they differ from the `known` values.
+/// The updated values that `stop` restores for held configs, if they differ from the `known` ones.
 /// Excluded configs keep the known value.
 pub fn renewed(
     known: &[ConfigChange],
@@ -113,8 +116,8 @@ pub fn renewed(
     (renewed != known).then_some(renewed)
 }
 
-/// The configs still to set to hold a topic. `known` has the recorded values that `stop` sets back;
-/// it is empty before the first hold.
+/// The overrides that a mirrored topic still needs. `known` has the recorded values that `stop`
+/// restores; it is empty until the overrides are first applied.
 ///
 /// If an operator has set `cleanup.policy=delete` on the copy, it stays: a compacted source can
 /// have records without keys, which only such a topic accepts. This does not apply if the policy
@@ -165,7 +168,7 @@ struct FailedChange {
     value: Option<Arc<str>>,
     /// Accepted changes without an effect.
     tries: u32,
-    /// Reason and time of the refusal.
+    /// The reason and time of the rejection.
     refused: Option<(String, Duration)>,
 }
 
@@ -175,8 +178,8 @@ struct FailedChange {
 pub struct Ledger(BTreeMap<(Arc<str>, Arc<str>), FailedChange>);
 
 impl Ledger {
-    /// The differences of a topic to send now. A refusal holds only for the refused value, so an
-    /// entry is forgotten when its key has no difference or another value.
+    /// The differences of a topic to send now. A rejection applies only to the rejected value, so
+    /// an entry is dropped when its key no longer differs or has another value.
     pub fn due(
         &mut self,
         topic: &Arc<str>,
@@ -197,7 +200,7 @@ impl Ledger {
         differences.into_iter().filter(is_due).collect()
     }
 
-    /// Records a refusal; true if it is new.
+    /// Records a rejection; true if it is new.
     pub fn refused(
         &mut self,
         topic: &Arc<str>,
@@ -241,19 +244,19 @@ impl Ledger {
         })
     }
 
-    /// Forgets the topics that are not mirrored. At worst a refused change is sent once more.
+    /// Forgets the topics that are not mirrored. At worst, a rejected change is sent once more.
     pub fn retain(&mut self, is_mirrored: impl Fn(&Arc<str>) -> bool) {
         self.0.retain(|(topic, _), _| is_mirrored(topic));
     }
 
-    /// The keys of the refused changes.
+    /// The keys of the rejected changes.
     #[doc(hidden)]
     pub fn refused_keys(&self) -> BTreeSet<&str> {
         let refused = self.0.iter().filter(|(_, failed)| failed.refused.is_some());
         refused.map(|((_, key), _)| &**key).collect()
     }
 
-    /// The refused changes, as messages.
+    /// The rejected changes, as messages.
     pub fn words(&self) -> Vec<String> {
         let refused = self.0.iter().filter_map(|((topic, key), failed)| {
             let (reason, _) = failed.refused.as_ref()?;
@@ -274,14 +277,14 @@ pub fn in_words(key: &str, value: Option<&str>) -> String {
     }
 }
 
-/// Sends changes of a topic one by one, after the destination refused them together. A change can
-/// depend on another one, so it retries refused changes as long as any change succeeds.
+/// Sends a topic's changes one by one, after the destination rejected them as a batch. A change can
+/// depend on another, so rejected changes are retried as long as any change succeeds.
 #[derive(Clone, Debug)]
 pub struct OneByOne<R> {
     waiting: VecDeque<ConfigChange>,
     refused: Vec<(ConfigChange, R)>,
     taken: Vec<ConfigChange>,
-    /// A change has succeeded since the refused changes were last queued again.
+    /// A change has succeeded since the rejected changes were last requeued.
     progress: bool,
 }
 
@@ -317,7 +320,7 @@ impl<R> OneByOne<R> {
         }
     }
 
-    /// The accepted changes, and the refused changes with their reasons.
+    /// The accepted changes, and the rejected changes with their reasons.
     pub fn outcome(self) -> (Vec<ConfigChange>, Vec<(ConfigChange, R)>) {
         (self.taken, self.refused)
     }
@@ -328,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_held_config_differs_only_if_stop_changes_its_value() {
+    fn a_config_override_counts_as_different_only_if_a_stop_changes_its_value() {
         for (key, restored, differs) in [
             ("retention.ms", None, true),
             ("retention.ms", Some("1000"), true),
@@ -362,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_set_changed_and_removed_unless_excluded_held_or_hidden() {
+    fn topic_configs_are_synced_unless_excluded_overridden_or_hidden() {
         type Pairs<'a> = &'a [(&'a str, &'a str)];
         type Changes<'a> = &'a [(&'a str, Option<&'a str>)];
         let cases: [(Pairs<'_>, Pairs<'_>, Changes<'_>); 8] = [
@@ -393,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_is_copied_where_the_destinations_treats_records_otherwise() {
+    fn a_source_default_is_synced_if_the_destination_default_affects_records() {
         for (key, value, default, copied) in [
             ("retention.ms", "-1", Some("604800000"), true),
             ("retention.ms", "-1", Some("-1"), false),
@@ -411,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_config_follows_the_source_unless_it_is_excluded() {
+    fn the_values_to_restore_follow_the_source_unless_excluded() {
         let known = [
             wanted("a", Some("1")),
             wanted("b", None),
@@ -434,7 +437,7 @@ mod tests {
         }
     }
 
-    /// Values that are set for a topic, and in force; `defaults` are in force beside them.
+    /// `own` are set on the topic itself; `defaults` apply to all other keys.
     fn configs(own: &[(&str, &str)], defaults: &[(&str, &str)]) -> SourceConfigs {
         let values = |pairs: &[(&str, &str)]| -> Values {
             let pairs = pairs.iter();
@@ -460,7 +463,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_hold_that_is_gone_is_put_in_force_again_and_so_is_a_key_that_is_not_known() {
+    fn config_overrides_are_applied_again_if_changed_or_not_recorded() {
         let source = configs(
             &[("cleanup.policy", "compact")],
             &[("max.message.bytes", "9")],
@@ -482,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn delete_stays_where_an_operator_has_set_it_for_a_source_that_is_compacted() {
+    fn a_delete_policy_set_by_an_operator_is_kept_although_the_source_is_compacted() {
         const POLICY: &str = "cleanup.policy";
         let compacted = configs(&[(POLICY, "compact")], &[]);
         let by_default = configs(&[], &[(POLICY, "compact")]);
@@ -540,7 +543,7 @@ mod tests {
                 if stays { &wanted[..0] } else { &wanted },
                 "{what}"
             );
-            // Whatever else is missing is set all the same, without it.
+            // The other missing overrides are still set.
             let mut shorter = destination.clone();
             shorter.effective.insert("retention.ms".into(), "1".into());
             let missing = to_be_held(source, &shorter, known, |_| excluded);
@@ -549,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_config_waits_for_another_value_or_an_hour() {
+    fn a_rejected_config_is_retried_after_an_hour_or_when_its_value_changes() {
         let topic: Arc<str> = "t".into();
         let mut ledger = Ledger::default();
         let at = Duration::from_secs;
@@ -569,7 +572,7 @@ mod tests {
         // Another topic has keys of its own.
         let other: Arc<str> = "o".into();
         assert_eq!(ledger.due(&other, both(), at(3_601)), both());
-        // Another value is another question.
+        // A new value is tried immediately.
         let better = vec![wanted("bad", Some("2"))];
         assert_eq!(ledger.due(&topic, better.clone(), at(3_602)), better);
         assert!(ledger.words().is_empty());
@@ -579,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_never_has_an_effect_is_given_up() {
+    fn a_config_change_without_effect_is_abandoned_after_three_attempts() {
         let topic: Arc<str> = "t".into();
         let mut ledger = Ledger::default();
         let odd = wanted("odd", None);
@@ -593,7 +596,7 @@ mod tests {
             ledger.words(),
             ["odd (back to the default) of topic t: no effect"]
         );
-        // It is as it should be after all.
+        // The config no longer differs.
         assert!(ledger.due(&topic, Vec::new(), now).is_empty());
         assert!(ledger.words().is_empty());
         assert_eq!(ledger.due(&topic, vec![odd.clone()], now).len(), 1);
@@ -601,8 +604,8 @@ mod tests {
     }
 
     #[test]
-    fn one_by_one_finds_the_invalid_configs_in_any_order() {
-        // Some keys need another key to be set first. `bad` is always refused.
+    fn sending_configs_one_by_one_isolates_the_invalid_ones_in_any_order() {
+        // Some keys need another key to be set first. `bad` is always rejected.
         let takes = |key: &str, taken: &[&str]| match key {
             "bad" => false,
             "a" => taken.contains(&"c"),

@@ -1,13 +1,14 @@
-//! The topic of a drill. No mirror copies it but that of the drill. Must not run a drill.
+//! Names the *canary* topic of `truemirror drill`, which rehearses a failover on a temporary topic.
+//! Only the drill's own temporary mirror may replicate that topic.
 
 use std::sync::Arc;
 
 use crate::topics::rescue::shortened;
 
-/// How the names of all topics of drills begin.
+/// The prefix of all drill topics.
 pub const PREFIX: &str = "truemirror-drill-";
 
-/// The most characters of a canary topic: the name of its state topic is a little longer.
+/// The maximum length of a canary topic's name. The name of its state topic is a little longer.
 const LONGEST: usize = 240;
 
 /// The canary topic for the clusters of a mirror. The mirror and the consumer group of the drill
@@ -32,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_canary_belongs_to_the_mirror_of_its_own_name() {
+    fn a_drill_topic_belongs_only_to_the_mirror_with_the_same_name() {
         let canary = canary_topic("eu-to-us");
         assert_eq!(&*canary, "truemirror-drill-eu-to-us");
         assert!(is_of_drill(&canary) && is_own_canary(&canary, &canary));

@@ -1,5 +1,6 @@
-//! Decides whether the records of a topic have outlived it. They belong to two topic ids, not to a
-//! name. Must not list a cluster.
+//! Decides when to delete the entries that truemirror keeps about a topic in its state topic (its
+//! *state records*), because the topic is gone. They belong to a source and a destination topic ID,
+//! not to a name, so they must not be applied to a recreated topic.
 
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::unmirrored::Unmirrored;
@@ -12,11 +13,13 @@ pub fn is_gone(known: TopicId, listed: Option<TopicId>) -> bool {
     compare_topic_ids(known, listed, 0) != TopicIdentity::Same
 }
 
-/// True if the records of a topic must go. `source` and `destination` are the ids that the clusters
-/// list under the name. The outer `None` of `source` says that the source does not answer.
+/// True if the state records of a topic must be deleted. `source` and `destination` are the IDs
+/// that the clusters list under the name. The outer `None` of `source` means that the source is
+/// unreachable.
 ///
-/// The records go only if the destination topic that they are about is gone. So no held config is
-/// left to set back, and no copy loses its history. A silent source never counts as a loss.
+/// The records are deleted only if their destination topic is gone. So no config override is left
+/// to restore, and no copy loses its history. An unreachable source never counts as having lost the
+/// topic.
 pub fn has_ended(
     record: &TopicValue,
     source: Option<Option<TopicId>>,
@@ -30,8 +33,8 @@ pub fn has_ended(
         return lost_source && destination.is_none() && record.is_unfinished();
     }
 
-    // The stop would only give the topic back, and the topic is deleted. During a recreation it is
-    // missing on purpose.
+    // A stop would only restore the topic's configs and ACLs, but the topic is deleted. During a
+    // recreation it is missing on purpose.
     let has_nothing_to_stop = destination.is_none()
         && record.is_to_be_given_back()
         && record.recreating.is_none()
@@ -39,16 +42,16 @@ pub fn has_ended(
     has_nothing_to_stop || (lost_source && is_gone(record.destination_topic_id, destination))
 }
 
-/// True if the copy of a topic that is no longer mirrored is gone, so that its records must go too,
-/// whatever the source has. Without a pair, they stay while another topic has the name, as in
-/// [`has_ended`].
+/// True if the copy of a topic that is no longer mirrored is gone, so that its state records must
+/// be deleted too, whatever the source has. Without a pair, they are kept while another topic has
+/// the name, as in [`has_ended`].
 pub fn is_kept_copy_gone(note: &Unmirrored, destination: Option<TopicId>, has_pair: bool) -> bool {
     destination.is_none() || (has_pair && is_gone(note.ids.destination, destination))
 }
 
-/// True if the stop of a pair waits for a partition with this recorded `state`, although the
-/// destination has lost its topic. The record need not know that topic: it can have been deleted
-/// before its configs were held.
+/// True if a switch or failover of a pair is waiting for a partition in this recorded `state`,
+/// although its topic is gone from the destination. The state record may not have that topic's ID,
+/// if it was deleted before its config overrides were applied.
 pub fn waits_for_deleted_copy(
     record: &TopicValue,
     state: PartitionState,
@@ -70,7 +73,7 @@ mod tests {
     use crate::state_topic::values::Addition;
 
     #[test]
-    fn records_end_with_both_of_their_topics() {
+    fn state_records_are_deleted_once_the_topic_is_gone_from_both_clusters() {
         let [same, other] = [1, 2].map(|byte| Some(TopicId([byte; 16])));
         for (desired, is_held, source, destination, wanted) in [
             (Mirroring, true, Some(None), None, [true, true]),
@@ -101,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_does_not_wait_for_a_copy_that_was_deleted_before_its_hold() {
+    fn a_stop_that_waits_for_a_deleted_destination_topic_is_detected() {
         use PartitionState::{Failed, Stopping, Unknown};
         let copy = Some(TopicId([1; 16]));
         for (desired, stop_adds, state, destination, wanted) in [

@@ -1,5 +1,7 @@
-//! Decides when the copy of a deleted topic expires, and whether the copy of a recreated topic is
-//! replaced without an operator. Both apply `mirror.policy.keep_deleted`.
+//! Decides what happens to the mirrored copy of a topic that was deleted or recreated on the
+//! source. The copy of a deleted topic expires after `mirror.policy.keep_deleted`, and that of a
+//! recreated topic is replaced automatically, unless something suggests that it is still needed.
+//! The result is the copy's *outlook*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +18,11 @@ use crate::state_topic::unmirrored::{Contents, KeepReason, Outlook};
 /// the brokers' disks.
 pub const REPLACED_GIB: u64 = 1;
 
-/// The most consumer offsets that the note of a copy remembers. Any others count as new, so the
-/// copy stays until Kafka has expired them.
+/// The maximum number of consumer offsets remembered for a copy. Any others count as new, so the
+/// copy is kept until Kafka has expired them.
 const REMEMBERED_COMMITS: usize = 10_000;
 
-/// The facts that hold for all copies of a mirror.
+/// The facts that apply to all copies of a mirror.
 #[derive(Clone, Copy, Debug)]
 pub struct Surroundings {
     pub keep_deleted: Option<Duration>,
@@ -258,7 +260,7 @@ mod tests {
     type Change = fn(&mut Case);
 
     #[test]
-    fn any_doubt_keeps_a_copy_from_expiry_and_from_replacement() {
+    fn a_copy_is_neither_expired_nor_replaced_if_it_may_still_be_needed() {
         let cases: [(Change, KeepReason); 6] = [
             (
                 |case| case.surroundings.keep_deleted = None,
@@ -290,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_expires_only_after_all_of_it_was_read_and_found_to_be_mirrored() {
+    fn a_copy_expires_only_if_a_full_read_finds_only_mirrored_records() {
         let cases: [(Change, Outlook); 4] = [
             (|_| {}, Outlook::Expires(65_000)),
             (
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_waits_for_an_operator_if_it_is_large_or_looks_like_an_accident() {
+    fn replacing_a_large_or_accidentally_deleted_topic_needs_an_operator() {
         let cases: [(Change, Outlook); 8] = [
             (|_| {}, Outlook::Replacing),
             (Case::add_own_record, Outlook::Replacing),
@@ -338,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn an_internal_topic_of_kafka_streams_is_never_an_accident() {
+    fn recreating_a_kafka_streams_internal_topic_is_never_treated_as_an_accident() {
         let case = Case::after(|case| {
             case.topic = "stats-counts-repartition";
             case.commit_before_deletion(3);

@@ -1,4 +1,5 @@
-//! The topics and configs that the destination must have. Must not change a cluster.
+//! Decisions about topics on the destination: which to mirror, their configs and replicas, the ACLs
+//! that fence them, and what happens when they are deleted. Nothing here changes a cluster.
 
 pub mod applications;
 pub mod batch_limit;

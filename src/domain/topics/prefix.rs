@@ -1,5 +1,6 @@
-//! The prefix of a mirror: the name of a copy, and the name of its original. Must not know
-//! requests.
+//! Translates topic names for a mirror with `mirror.topics.prefix`, between the source topic (the
+//! *original*) and its prefixed destination topic (the *copy*). It also detects names that have
+//! been through a cycle of mirrors.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::topics::desired::may_be_mirrored;
 pub struct TopicPrefix {
     text: Arc<str>,
     state_topic: Arc<str>,
-    /// A name with one of these parts has passed this mirror, or has its original at the
+    /// A name with one of these parts has already been through this mirror, or originated on the
     /// destination.
     loop_marks: Arc<[String]>,
 }
@@ -76,7 +77,7 @@ impl TopicPrefix {
         self.original(copy).unwrap_or(copy)
     }
 
-    /// True if the original of `copy` has the name of a topic that went round a ring of mirrors.
+    /// True if the source name of `copy` shows that mirroring it would complete a cycle of mirrors.
     pub fn closes_ring(&self, copy: &str) -> bool {
         self.loop_marks
             .iter()
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_goes_there_and_back() {
+    fn adding_and_removing_the_topic_prefix_round_trips() {
         let prefix = TopicPrefix::new("eu.", "states", None);
         for (original, copy) in [
             ("orders", "eu.orders"),
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_of_three_ends() {
+    fn a_cycle_of_three_prefixed_mirrors_does_not_copy_forever() {
         for (has_names, last) in [(true, "us.eu.orders"), (false, "ap.us.eu.orders")] {
             let mut name: Arc<str> = "orders".into();
             for (text, destination) in [("eu.", "us"), ("us.", "ap"), ("ap.", "eu")].repeat(3) {

@@ -1,6 +1,6 @@
-//! The read fence of a standby: an ACL for each consumer's principal that denies Read on a mirrored
-//! topic. Without it, consumers behind a shared address would stay on the standby, where mirroring
-//! keeps feeding them. Must not send requests.
+//! Computes the *read fence* of a standby: one ACL per consumer principal that denies Read on a
+//! mirrored topic. Without it, consumers that connect through a shared address would stay on the
+//! standby after a switch, where mirroring keeps feeding them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub struct Exemptions<'e> {
 pub struct Readers {
     /// The principals to deny.
     pub named: BTreeSet<Arc<str>>,
-    /// Further applications can read, and no deny ACL would tell them from truemirror.
+    /// Other applications can read too, but no deny ACL could distinguish them from truemirror.
     pub has_unnamed: bool,
 }
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_applications_without_an_exemption_are_denied() {
+    fn the_read_fence_denies_only_applications_without_an_exemption() {
         let rules = "tm All orders, remote Read orders, chain Read orders, chain Read states, \
                      backup Read orders, shop Read ord+, audit Read *, till Write orders";
         let (named, has_unnamed) = readers(rules, Some("User:tm"));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_that_cannot_be_told_from_truemirror_are_not_denied() {
+    fn the_read_fence_skips_readers_that_are_indistinguishable_from_truemirror() {
         let wildcard = readers("tm All orders, * Read orders", Some("User:tm"));
         assert_eq!(wildcard, (vec![], true));
 

@@ -1,14 +1,14 @@
-//! Decides which mirrored topics get an ACL that denies Write (`mirror.read_only = "acl"`). Must
-//! not create or remove ACLs.
+//! Decides which mirrored topics on the destination get an ACL that denies Write, so that clients
+//! cannot write to them (`mirror.read_only = "acl"`). The caller creates and removes the ACLs.
 //!
-//! An ACL is ours if the record of its topic says so ([`TopicValue::write_denied`]). truemirror
-//! writes the record before it creates the ACL, only if the ACL does not exist yet, and clears the
-//! record after it has removed the ACL. So a crash can leave a record without an ACL, but never an
-//! ACL without a record. ACLs of operators stay.
+//! An ACL is ours if the topic's state record says so ([`TopicValue::write_denied`]). truemirror
+//! sets that flag before it creates the ACL, unless the ACL already exists, and clears it after
+//! removing the ACL. A crash can therefore leave a flag without an ACL, but never an ACL without a
+//! flag. ACLs created by operators are kept.
 //!
-//! DENY wins over ALLOW, and `User:*` means all users. Only super users can still write, because
-//! brokers do not check ACLs for them. So truemirror denies nothing if its principal is not a super
-//! user.
+//! DENY wins over ALLOW, and `User:*` means all users. Only superusers can still write, because
+//! brokers do not check ACLs for them. So truemirror denies nothing unless its own principal is a
+//! superuser.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub const LIFTING: &str =
     "all records are copied; waiting for the removal of the ACL that denies Write";
 
 /// The name prefix of unused groups. truemirror creates an ACL on such a group to test whether its
-/// principal is a super user.
+/// principal is a superuser.
 const PROBE: &str = "truemirror-probe-";
 
 /// The ACL that denies Write on a topic to all users.
@@ -58,7 +58,7 @@ pub fn probe_group(number: u64) -> Arc<str> {
     format!("{PROBE}{number:016x}").into()
 }
 
-/// The ACL that denies Describe on a group to all users except super users.
+/// The ACL that denies Describe on a group to everyone but superusers.
 pub fn probe(group: &Arc<str>) -> AclRule {
     AclRule {
         resource_type: ResourceType::Group,
@@ -85,7 +85,7 @@ pub enum AclAction {
     Keep,
     /// Remove our ACL while the topic is mirrored.
     Lift,
-    /// Nothing: the ACL is not ours, or `stop` removes it together with the held configs.
+    /// Nothing: the ACL is not ours, or `stop` removes it together with the config overrides.
     Nothing,
 }
 
@@ -135,7 +135,7 @@ impl ReadOnlyChanges {
     }
 }
 
-/// All cluster operations (Kafka's `AclEntry.supportedOperations` of CLUSTER). A super user has all
+/// All cluster operations (Kafka's `AclEntry.supportedOperations` of CLUSTER). A superuser has all
 /// of them.
 const OF_CLUSTER: [Operation; 7] = [
     Operation::Create,
@@ -148,7 +148,7 @@ const OF_CLUSTER: [Operation; 7] = [
 ];
 
 /// The cluster operations that are missing in `allowed`, which has one bit per operation. Empty if
-/// the cluster does not tell our operations.
+/// the cluster does not report our authorized operations.
 pub fn denied_of_cluster(allowed: i32) -> Vec<Operation> {
     let is_known = allowed != i32::MIN;
     let lacks = |operation: &Operation| (allowed >> operation.number()) & 1 == 0;
@@ -165,7 +165,7 @@ mod tests {
     use crate::types::TopicId;
 
     #[test]
-    fn a_rule_is_recognised_by_all_its_fields() {
+    fn the_read_only_acl_is_recognized_only_if_all_fields_match() {
         let topic: Arc<str> = "t".into();
         assert_eq!(
             rule(&topic).to_string(),
@@ -205,7 +205,7 @@ mod tests {
         assert!(!is_probe(&rule(&group)));
     }
 
-    /// Mirroring and held, unless said otherwise.
+    /// A topic whose config overrides have been applied.
     fn topic(desired: DesiredState, write_denied: bool) -> TopicValue {
         TopicValue {
             desired,
@@ -216,9 +216,9 @@ mod tests {
     }
 
     #[test]
-    fn mirrored_topics_get_rules_and_stopped_topics_never_do() {
+    fn mirrored_topics_get_a_read_only_acl_and_stopped_topics_do_not() {
         use DesiredState::{Mirroring, Paused, Stopped};
-        // (wanted, ours already; what is wished with and without `read_only = "acl"`)
+        // (desired state, ACL is already ours; the action with and without `read_only = "acl"`)
         for (desired, ours, with, without) in [
             (Mirroring, false, AclAction::Deny, AclAction::Nothing),
             (Mirroring, true, AclAction::Keep, AclAction::Lift),
@@ -235,7 +235,7 @@ mod tests {
                 "{desired:?} {ours}"
             );
         }
-        // Two mirrors may want it, or nothing has been held yet.
+        // Two mirrors may want the topic, or its overrides have not been applied yet.
         assert_eq!(
             acl_action(true, &topic(Mirroring, false), false),
             AclAction::Nothing
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_rule_is_foreign_and_a_deleted_rule_comes_back() {
+    fn an_existing_read_only_acl_is_not_adopted_and_a_deleted_one_is_recreated() {
         let [new, anothers, ours, gone, unwanted, other] =
             ["n", "a", "o", "g", "u", "x"].map(Arc::from);
         let steps = [
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_principal_that_lacks_an_operation_is_no_super_user() {
+    fn a_principal_missing_a_cluster_operation_is_not_a_superuser() {
         let all = OF_CLUSTER
             .iter()
             .fold(0, |bits, operation| bits | (1 << operation.number()));
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_fence_that_was_taken_over_stays_under_detect() {
+    fn a_write_fence_from_a_switch_is_kept_when_read_only_is_detect() {
         let mut topic = TopicValue {
             desired: DesiredState::Mirroring,
             write_denied: true,

@@ -1,11 +1,12 @@
-//! Decides how many replicas a new topic gets. Must not ask a cluster.
+//! Chooses the replication factor of a topic that truemirror creates, from the configuration, the
+//! source topic and the number of running brokers.
 
 use std::ops::RangeInclusive;
 
 /// The replication factor of a request that leaves the choice to the brokers.
 pub const BROKER_DEFAULT: i16 = -1;
 
-/// The demands on the replicas of a copy, a rescue topic or the replay journal.
+/// The replication requirements of a mirrored topic, a rescue topic or the replay journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
     /// `mirror.topics.replication_factor`, or [`BROKER_DEFAULT`].
@@ -41,7 +42,7 @@ impl Replication {
         required.max(1)
     }
 
-    /// True if the default of the brokers serves. `default` is `None` if it is unknown.
+    /// True if the broker default is sufficient. `default` is `None` if it is unknown.
     pub fn is_met_by_default(self, default: Option<i16>) -> bool {
         !self.is_configured() && default.unwrap_or(1) >= self.wanted()
     }
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_topic_is_as_durable_as_its_original_and_its_predecessor() {
+    fn a_new_topic_gets_as_many_replicas_as_its_source_and_the_topic_it_replaces() {
         let cases = [
             ("enough brokers", BROKER_DEFAULT, 3, 0, 5, 3..=3),
             ("a broker may be down", BROKER_DEFAULT, 3, 0, 2, 2..=3),
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_of_the_brokers_serves_only_if_it_is_high_enough() {
+    fn the_default_replication_factor_is_used_only_if_it_is_high_enough() {
         let of_original = |original| Replication {
             configured: BROKER_DEFAULT,
             original,

@@ -1,6 +1,6 @@
-//! The rescue topic: it keeps the records that only the destination has, before truemirror deletes
-//! or cuts their log. Names the topic, the marks of its records, and what a replay uses. Must not
-//! copy records.
+//! Names for rescue topics and their record headers. Before truemirror deletes or truncates a
+//! diverged topic, it saves the records that only the destination has in a *rescue topic*, named
+//! like `orders.diverged.20261222T101500Z`. A *replay* later sends them to the active cluster.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub const JOURNAL_TOPIC: &str = "__truemirror_replays";
 /// The transactional id of a replay is this text and the name of its topic.
 pub const TRANSACTIONAL_PREFIX: &str = "truemirror-replay-";
 
-/// The name of a rescue topic that is begun at `at_ms`, in milliseconds since 1970. A long name of
-/// the topic is cut off, and a checksum of the whole name replaces the rest.
+/// The name of a rescue topic created at `at_ms`, in milliseconds since 1970. A long topic name is
+/// truncated, and a checksum of the whole name replaces the rest.
 pub fn rescue_topic(topic: &str, at_ms: i64) -> Arc<str> {
     let ending = format!("{DIVERGED}{}", utc(at_ms));
     let room = LONGEST_NAME.saturating_sub(ending.len());
@@ -87,8 +87,8 @@ pub fn is_rescue_topic(name: &str) -> bool {
     })
 }
 
-/// The topic whose records a rescue topic has; `None` for the name of any other topic. A shortened
-/// name leads back only to one of the `known` topics, and else stays short.
+/// The topic whose records a rescue topic has; `None` for any other topic. A shortened name is
+/// expanded only if it matches one of the `known` topics.
 pub fn rescued_topic<'n>(
     name: &'n str,
     known: impl IntoIterator<Item = &'n Arc<str>>,
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_rescue_topic_sorts_last_whatever_the_clock_says() {
+    fn a_new_rescue_topic_name_sorts_last_despite_clock_skew() {
         for (existing, expected) in [
             ("other.diverged.20301231T235959Z", "19700101T000100Z"),
             ("t.diverged.19700101T000000Z", "19700101T000100Z"),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_the_topic_and_the_time_and_is_known_again() {
+    fn a_rescue_topic_name_has_the_topic_and_time_and_is_recognized() {
         for (at_ms, time) in [
             (0, "19700101T000000Z"),
             (951_782_399_999, "20000228T235959Z"),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rescue_topic_leads_back_to_its_topic() {
+    fn the_original_topic_is_derived_from_a_rescue_topic_name() {
         let long = "t".repeat(LONGEST_NAME);
         let known = ["u".repeat(LONGEST_NAME).into(), long.as_str().into()];
         for topic in ["orders", "eu.orders.v1", "orders.diverged", &long] {
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_is_cut_and_stays_different() {
+    fn long_rescue_topic_names_are_truncated_but_stay_unique() {
         let long = "a".repeat(LONGEST_NAME);
         let other = format!("{}b", "a".repeat(LONGEST_NAME - 1));
         let names = [&long, &other].map(|topic| rescue_topic(topic, 0));

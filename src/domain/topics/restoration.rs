@@ -1,5 +1,6 @@
-//! Plans the config changes that end the mirroring of a topic, and compares their result with the
-//! source's effective values. Must not read or change configs.
+//! Plans the config changes that end the mirroring of a topic. While it is mirrored, a topic has
+//! overrides such as unlimited retention. A switch or failover restores its real values, and this
+//! file also checks that the result deletes no records that the source would keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use super::desired::{ConfigChange, Values, items};
 use crate::state_topic::config_mismatch::ConfigMismatch;
 use crate::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
 
-/// Versions up to 0.5.0 took a default retention that the brokers did not report for seven days.
+/// Versions up to 0.5.0 assumed seven days if the brokers did not report their default retention.
 const ASSUMED_RETENTION_MS: i64 = 604_800_000;
 
 /// By config: why the destination does not have its value.
@@ -62,7 +63,8 @@ impl Restoration {
         let shorter = Retention::of(&plan.outcome(&Rejections::new())).shorter_than(&plan.source);
         for key in Retention::keys().filter(|key| !is_excluded(key)) {
             let needs_source_value = match plan.changes.get(key) {
-                // An older version can have renewed the record, and not the source's retention.
+                // An older version may have updated the values to restore, but not the source's
+                // retention.
                 Some(Some(value)) => {
                     plan.source.0.insert(key.into(), Arc::clone(value));
                     false
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_retention_of_the_source_is_set_unless_the_default_is_known_to_be_equal() {
+    fn the_source_retention_is_set_unless_the_default_is_known_to_match() {
         let unknown = DestinationConfigs {
             defaults: Values::new(),
             ..mirrored("delete", WEEK)
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_have_arrived_once_the_broker_shows_one_of_them() {
+    fn config_changes_count_as_propagated_once_the_broker_shows_one_of_them() {
         let source = values("compact", WEEK);
         let plan = plan(Some(source), mirrored("compact,delete", DAY), "");
         for (effective, has_arrived) in [
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_that_an_older_version_has_assumed_is_corrected_without_the_source() {
+    fn a_retention_assumed_by_an_older_version_is_corrected_without_the_source() {
         let compared = DestinationConfigs {
             has_retention_synonym: true,
             ..mirrored("delete", DAY)
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejected_policy_matters_only_if_the_topic_has_another_one() {
+    fn a_rejected_cleanup_policy_matters_only_if_the_topic_has_a_different_one() {
         let rejections = Rejections::from([(POLICY.into(), "no".into())]);
         for (source, held, is_withheld, is_harmful) in [
             (values("compact", WEEK), "compact,delete", true, true),

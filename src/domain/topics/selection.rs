@@ -1,6 +1,5 @@
-//! Decides whether a mirror selects a topic of its source. Every command and job gets its answer
-//! from [`select`]. Must not decide whether the mirror may copy a selected topic now:
-//! `standing` does.
+//! Decides whether a mirror selects a source topic for mirroring. Every command and job asks
+//! [`select`]. Whether a selected topic may be mirrored right now is up to `standing`.
 
 use crate::topics::desired::may_be_mirrored;
 use crate::topics::drill::is_own_canary;
@@ -13,8 +12,8 @@ pub struct Candidate<'c> {
     pub name: &'c str,
     /// The source's metadata calls the topic internal.
     pub is_internal: bool,
-    /// `mirror.topics` includes the name, does not exclude it, and does not take it for a copy that
-    /// went round a ring.
+    /// `mirror.topics` includes the name and does not exclude it, and the name does not indicate a
+    /// cycle of mirrors.
     pub is_configured: bool,
     /// `truemirror finish` has ended its mirroring.
     pub is_finished: bool,
@@ -22,15 +21,15 @@ pub struct Candidate<'c> {
 }
 
 /// Where the records of a source topic come from. It matters only for a mirror with a prefix.
-/// Without one, a copy has the name of its original, and the mirror in the other direction is a way
-/// back or a loop.
+/// Without one, a copy has the name of its original, and a mirror in the other direction is either
+/// a failback or a loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicOrigin {
     /// Clients of the source, or a third cluster.
     Elsewhere,
     /// A mirror in the other direction has copied the topic from the destination.
     Destination,
-    /// The source's state topic would say it, but is not read.
+    /// The source's state topic has the answer, but has not been read.
     Unknown,
 }
 
@@ -49,8 +48,8 @@ pub enum TopicSelection {
 }
 
 impl TopicSelection {
-    /// A topic of unknown origin counts: a needless copy loses nothing, but a forecast without an
-    /// original would hide a loss.
+    /// A topic of unknown origin counts: an unnecessary copy loses nothing, but a loss estimate
+    /// that omits an original would hide a loss.
     pub fn is_selected(self) -> bool {
         matches!(self, Self::Selected | Self::OriginUnknown)
     }
@@ -90,7 +89,7 @@ mod tests {
     };
 
     #[test]
-    fn only_a_known_copy_of_the_destination_is_left_out() {
+    fn a_topic_is_skipped_only_if_it_is_known_to_come_from_the_destination() {
         for (origin, wanted, is_selected) in [
             (TopicOrigin::Elsewhere, TopicSelection::Selected, true),
             (TopicOrigin::Unknown, TopicSelection::OriginUnknown, true),
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn no_pattern_selects_an_internal_topic_or_the_canary_of_another_mirror() {
+    fn internal_topics_and_drill_topics_of_other_mirrors_are_never_selected() {
         let canary = canary_topic("a-to-b");
         for name in ["__mirror_state", "t.diverged.20260101T000000Z", &canary] {
             let found = select(Candidate { name, ..ORDERS });

@@ -1,9 +1,9 @@
-//! Calculates the `retention.bytes` of a copy that is larger than its original. Must not measure a
-//! log.
+//! Calculates the `retention.bytes` for a mirrored topic (the *copy*) that takes more space than
+//! its source topic (the *original*).
 //!
-//! A copy has a filler at each offset without a record. An aborted or compacted record can take far
-//! less room than its filler, so the limit of the original would make the brokers delete records
-//! that the original keeps.
+//! To keep offsets identical, a copy has a placeholder record (a *filler*) at each offset without a
+//! record. An aborted or compacted record can take far less space than its filler, so the
+//! original's limit would make the brokers delete records that the original keeps.
 
 pub const RETENTION_BYTES: &str = "retention.bytes";
 
@@ -18,7 +18,7 @@ const NEGLIGIBLE_PART: i64 = 100;
 pub struct PartitionSizes {
     pub copy: Option<i64>,
     pub original: Option<i64>,
-    /// The excess of the topic when both clusters were last measured.
+    /// How much larger the copy was than its original when both were last measured.
     pub last_excess: Option<i64>,
     /// The number of offsets between the log start and the log end of the copy.
     pub offsets: i64,
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_has_room_for_the_excess_of_the_copy() {
+    fn retention_bytes_is_raised_by_the_space_that_fillers_take() {
         const LIMIT: i64 = 2_000_000;
         let cases = [
             (

@@ -1,5 +1,5 @@
-//! The configs that give a tiered topic a tiered copy (KIP-405). Must not ask whether the destination
-//! has tiered storage.
+//! Decides which tiered storage configs (KIP-405) to sync, so that the copy of a tiered topic is
+//! tiered too. The caller checks whether the destination supports tiered storage.
 //!
 //! Tiering is only ever turned on, because turning it off deletes the uploaded records of the copy.
 

@@ -1,5 +1,6 @@
-//! Decides which topics are no longer mirrored, and tells the deletion of a topic from the loss of
-//! a whole cluster.
+//! Decides why a topic is no longer mirrored: it was deleted or recreated on the source, or is no
+//! longer selected. A missing topic counts as deleted only if another known topic (a *survivor*)
+//! still exists. Otherwise the whole source cluster may have been wiped.
 
 use crate::state_topic::unmirrored::UnmirroredCause;
 use crate::topics::ending::is_gone;
@@ -31,7 +32,7 @@ impl Survivor {
 pub enum Original {
     /// The source is unreachable, or hides the topic.
     Unknown,
-    /// The source has answered UNKNOWN_TOPIC_OR_PARTITION.
+    /// The source has returned UNKNOWN_TOPIC_OR_PARTITION.
     Absent,
     Listed(TopicId),
 }
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_topic_is_deleted_only_if_another_topic_has_survived() {
+    fn a_missing_topic_counts_as_deleted_only_if_another_topic_still_exists() {
         assert_eq!(
             cause(OLD, Original::Absent, Survivor::ById, None),
             Some(Deleted)
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_of_the_source_changes_only_a_topic_that_is_selected_again() {
+    fn a_source_outage_keeps_a_topic_marked_as_deleted_or_recreated() {
         for (noted, expected) in [
             (Deleted, Some(Deleted)),
             (Recreated, Some(Recreated)),
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_returning_name_resumes_only_with_its_old_id() {
+    fn a_reappearing_topic_resumes_only_if_it_has_its_old_id() {
         let returning = |old, new| cause(old, Original::Listed(new), Survivor::ById, Some(Deleted));
         assert_eq!(returning(OLD, OLD), None);
         assert_eq!(returning(OLD, NEW), Some(Recreated));
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recreated_topic_is_no_survivor() {
+    fn a_recreated_topic_does_not_prove_that_the_source_is_intact() {
         assert_eq!(
             Survivor::among([(OLD, Some(NEW)), (OLD, None)]),
             Survivor::None

@@ -1,9 +1,11 @@
-//! The write fence of a switch: an ACL that denies Write on a source topic to all users. Decides
-//! when it stays, and how a mirror into that cluster takes it over. Must not send requests.
+//! The *write fence* of a switch: an ACL that denies all users Write on a source topic, so that
+//! producers cannot write to the old cluster. This file decides when the fence stays, and how the
+//! reverse mirror takes it over. That mirror must write to the topic itself, so it denies each
+//! producer by name instead.
 //!
-//! Each fence has a random id. The mirror that takes a fence over records this id, and the mirror
+//! Each fence has a random ID. The mirror that takes a fence over records this ID, and the mirror
 //! that set the fence then drops its record. So exactly one mirror removes the ACL, and no mirror
-//! takes the fence of a later switch for an earlier one.
+//! mistakes the fence of a later switch for an earlier one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,8 +51,8 @@ pub enum FenceState {
     Switching,
     /// The topic is stopped. The fence stays.
     Standing,
-    /// The topic is mirrored again, or its switch has given up. Its clients belong at the source,
-    /// so the fence must go.
+    /// The topic is mirrored again, or its switch was aborted. Its clients should use the source,
+    /// so the fence must be removed.
     Abandoned,
 }
 
@@ -76,7 +78,7 @@ pub struct Writers {
     pub has_wildcard: bool,
 }
 
-/// The ACLs of a cluster, for the questions of a fence.
+/// The ACLs of a cluster, with the queries that fencing needs.
 #[derive(Debug, Default)]
 pub struct ClusterAcls(Acls);
 
@@ -119,10 +121,10 @@ impl ClusterAcls {
         })
     }
 
-    /// The writers of a topic. Processes can have different principals, and brokers can map
-    /// names. So besides `configured`, a principal counts as truemirror's if it may write the state
-    /// topic and control records, and an ACL grants it such a right by name. `None` if truemirror
-    /// may be among the writers, and nothing tells it from them.
+    /// The writers of a topic. Processes can have different principals, and brokers can map names.
+    /// So besides `configured`, a principal counts as truemirror's if it may write to the state
+    /// topic and write control records, and an ACL grants it one of these permissions by name.
+    /// `None` if truemirror may be among the writers, but cannot be distinguished from them.
     pub fn writers(
         &self,
         topic: &Arc<str>,
@@ -232,8 +234,8 @@ mod tests {
     use super::*;
     use crate::access::acls::{PatternType, Permission};
 
-    /// `principal operation resource`, with `!` in front for a DENY. `@` is the cluster, and a name
-    /// that ends with `-` is a prefix.
+    /// `principal operation resource`, with a leading `!` for a DENY. `@` is the cluster, and a
+    /// name that ends with `-` is a prefix.
     fn acl(text: &str) -> AclRule {
         let words: Vec<&str> = text.trim_start_matches('!').split(' ').collect();
         AclRule {
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn all_writers_but_truemirror_are_denied() {
+    fn the_write_fence_denies_all_writers_except_truemirror() {
         let ours = "tm all t-1, tm write state, tm alter @";
         for (more, configured, named, has_wildcard) in [
             ("a read t-1, b write other", "tm", "", false),
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn without_acls_on_the_state_topic_only_the_configured_name_tells_truemirror() {
+    fn without_state_topic_acls_truemirror_is_known_only_by_its_configured_name() {
         let all = acls("tm write t, a write t");
         let writers = |configured| all.writers(&"t".into(), "state", configured);
         assert_eq!(
@@ -297,14 +299,14 @@ mod tests {
     }
 
     #[test]
-    fn a_right_of_all_users_does_not_make_a_writer_truemirror() {
+    fn wildcard_permissions_do_not_identify_a_writer_as_truemirror() {
         let all = acls("tm write t, a write t, * write state, * alter @");
         let writers = all.writers(&"t".into(), "state", Some("User:tm"));
         assert_eq!(writers.unwrap().named, [Arc::<str>::from("User:a")]);
     }
 
     #[test]
-    fn a_fence_is_the_denial_for_all_users_on_one_topic() {
+    fn only_a_deny_write_acl_for_all_users_on_one_topic_is_a_fence() {
         let all = acls("!* write a, !u write b, !* write c-, * write d");
         let found = ["a", "b", "c-", "d"].map(|topic| all.has_fence(&topic.into()));
         assert_eq!(found, [true, false, false, false]);
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_stays_only_in_a_switch_or_on_a_stopped_topic() {
+    fn a_fence_is_kept_only_during_a_switch_or_on_a_stopped_topic() {
         use DesiredState::{Mirroring, Paused, Stopped};
         for (desired, is_switching, is_taken, wanted) in [
             (Mirroring, true, false, FenceState::Switching),
@@ -325,7 +327,7 @@ mod tests {
             (Stopped, false, false, FenceState::Standing),
             (Stopped, true, false, FenceState::Standing),
             (Stopped, false, true, FenceState::Taken),
-            // The mirror was down during the whole way back.
+            // The mirror was down during the whole failback.
             (Mirroring, false, true, FenceState::Taken),
         ] {
             assert_eq!(FenceState::of(desired, is_switching, is_taken), wanted);

@@ -1,29 +1,33 @@
 //! Decides for each topic of a pair which cluster is active, what the mirror does next, and why.
-//! The daemon and all commands call [`plan`], so they cannot disagree. Must not read or change
-//! anything.
+//! The daemon and all commands call [`plan`], a pure function, so they cannot disagree.
 //!
-//! # Why the acts are safe
+//! The plan is made for one of the two mirrors; "the pair" also stands for the other, reverse
+//! mirror. A *command* is a switch or failover. A *turn* is a period in which one mirror replicates
+//! a topic, and ends with a *stop*, which makes the copy writable. A *record* of a site is an entry
+//! in its state topic.
 //!
-//! **A copy begins.** The mirror records a claim, reads the state topic of its pair to the end, and
-//! plans again. Of two mirrors that claim together, at least one reads the claim of the other, so
-//! two mirrors never copy one topic. A command at the destination withdraws the claim.
+//! # Why the actions are safe
 //!
-//! **A fence, a cut or a deletion** demands a [`Standby`], which only this file can make. It stands
-//! for these facts:
+//! **Starting to mirror a topic.** The mirror records a claim, reads the other site's state topic
+//! to the end, and plans again. If both mirrors claim a topic concurrently, at least one sees the
+//! other's claim, so they never both mirror it. A command on the destination withdraws the claim.
 //!
-//! - The mirror copies the topic. Each command that sends clients to the destination stops the
-//!   topic in the same append, and the code that fences or removes checks the record of the topic
-//!   last. So no such command has ended since the turn began.
+//! **Fencing, truncating or deleting a topic** requires a [`Standby`], which only this file can
+//! create. It proves these facts:
+//!
+//! - The mirror is replicating the topic. Any command that moves clients to the destination stops
+//!   the topic in the same append to the state topic, and the code that fences or removes checks
+//!   the topic's record last. So no such command has completed since the turn began.
 //! - The turn began because of a command that is known to be the later one, or because an operator
-//!   has chosen the side.
-//! - The state topic of the pair is read, and the copy was not released by hand.
+//!   chose the active cluster.
+//! - The other site's state topic has been read, and nobody has made the copy writable manually.
 //!
 //! A `Standby` is only as good as these records. So a truncation or a deletion must also pass the
 //! [gate](crate::gate), which keeps the data even if the direction is wrong.
 //!
-//! **The content of logs** gives a direction only to a topic that has none: a new topic with
-//! records that the other cluster lacks is copied there. Such a copy gets no `Standby` unless the
-//! commands agree.
+//! **The content of logs** determines the direction only for a topic that has none yet: a new topic
+//! with records is mirrored to the cluster that does not have them. Such a copy gets no `Standby`
+//! unless the commands agree.
 
 #[cfg(test)]
 mod tests;
@@ -40,26 +44,26 @@ use crate::state_topic::commands::{Commands, Promotion, PromotionCause, Scope};
 use crate::state_topic::values::TopicValue;
 use crate::types::TopicId;
 
-/// The proof that no client is meant to use a topic at the destination.
+/// Proof that no client is supposed to use a topic on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standby(());
 
 impl Standby {
-    /// A mirror without a pair has one direction. Its file is the operator's word that the
-    /// destination is the standby.
+    /// A mirror without a pair has a fixed direction. By configuring it, the operator declares that
+    /// the destination is the standby.
     pub const fn without_pair() -> Self {
         Self(())
     }
 }
 
-/// The next act of the mirror.
+/// The mirror's next action for a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     /// Copies the topic, or completes its stop.
     Copy,
     /// Claims the topic, and starts it if the plan is the same afterwards.
     Claim,
-    /// Stops a copy that was released by hand, and records the conflict.
+    /// Stops mirroring a copy that was made writable manually, and records the conflict.
     Release,
     Wait(WaitCause),
 }
@@ -67,15 +71,15 @@ pub enum Act {
 /// Why the mirror does not copy a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitCause {
-    /// The source's state topic is not read.
+    /// The source's state topic has not been read.
     PairUnread,
     /// The view of the source's state topic is older than the turn of this mirror.
     OldView,
-    /// A listing or the end of a log is not read.
+    /// A topic listing or a log end offset has not been read.
     LogUnread,
     /// The source does not have the topic, or the mirror does not select it.
     NotAtSource,
-    /// The pair has the topic, or claims it.
+    /// The reverse mirror is replicating the topic, or has claimed it.
     TheirTurn,
     /// Clients use the destination.
     ActiveHere,
@@ -91,7 +95,7 @@ pub enum WaitCause {
 }
 
 impl WaitCause {
-    /// True if only an operator ends the wait.
+    /// True if only an operator can end the wait.
     pub fn needs_operator(self) -> bool {
         matches!(
             self,
@@ -109,7 +113,7 @@ impl WaitCause {
 /// Why the copy of a topic may be neither fenced nor repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoStandby {
-    /// A fact is not read yet.
+    /// A required fact has not been read yet.
     Unread,
     /// The mirror does not copy the topic.
     NotCopied,
@@ -125,15 +129,15 @@ pub struct TopicPlan {
     pub phase_of_pair: Phase,
     /// The permission to fence the destination.
     pub fence: Result<Standby, NoStandby>,
-    /// The permission to cut or delete the destination topic.
+    /// The permission to truncate or delete the destination topic.
     pub repair: Result<Standby, NoStandby>,
-    /// True if the copy follows a failover that has left the destination. That failover gives a
-    /// [permit](crate::state_topic::permit::Permit).
+    /// True if the topic is mirrored because of a failover away from the destination. That failover
+    /// implies a [permit](crate::state_topic::permit::Permit) to remove the unmirrored records.
     pub follows_failover: bool,
     /// The site that has lost its records of the topic. The direction is a conflict then.
     pub lost_records_at: Option<Side>,
-    /// The record with which a new turn would begin; `None` unless the pair is known to leave the
-    /// topic free.
+    /// The command record with which a new turn would begin; `None` unless the reverse mirror is
+    /// known not to have the topic.
     pub next_turn: Option<Commands>,
     /// True if the plan can depend on whether the logs have records.
     pub needs_logs: bool,
@@ -143,7 +147,7 @@ pub struct TopicPlan {
 }
 
 impl TopicPlan {
-    /// The direction once the mirror has done its act.
+    /// The direction once the mirror has carried out its action.
     pub fn next_direction(&self) -> Direction {
         match self.act {
             Act::Claim => Direction::Source,
@@ -151,7 +155,7 @@ impl TopicPlan {
         }
     }
 
-    /// True if the listings of the plan lack the topic, or lack the logs of a new topic.
+    /// True if the plan's listings do not have the topic yet, or the end offsets of a new topic.
     fn awaits_listing(&self) -> bool {
         let is_new = self.direction == Direction::Open
             && self.phase == Phase::New
@@ -161,7 +165,7 @@ impl TopicPlan {
     }
 }
 
-/// A change of this site's record of commands. It applies only while the record is `old`.
+/// A change to this site's command record. It applies only if the record is still `old`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     pub scope: Scope,
@@ -174,7 +178,7 @@ pub struct Plan {
     pub link: Link,
     /// The cluster of the topics that have no direction of their own.
     pub new_topics: Direction,
-    /// Has no topic that is no longer mirrored, so such a topic gets no act and no [`Standby`].
+    /// Excludes topics that are no longer mirrored, so they get no action and no [`Standby`].
     pub topics: BTreeMap<Arc<str>, TopicPlan>,
     /// The topics that are no longer mirrored, with the directions that their records give them.
     pub unmirrored: BTreeMap<Arc<str>, Direction>,
@@ -182,8 +186,8 @@ pub struct Plan {
     unmirrored_in_use: BTreeMap<Arc<str>, Side>,
     /// The proof that applications use no topic on the destination.
     pub standby: Option<Standby>,
-    /// The commands of the pair that this site must store. Otherwise a restart during an outage
-    /// would forget them, and the next failover would be a conflict.
+    /// The other site's commands that this site must store. Otherwise a restart during an outage
+    /// would forget them, and the next failover would cause a conflict.
     pub updates: Vec<Update>,
 }
 
@@ -213,8 +217,8 @@ impl Plan {
         ActiveTopics::new(by_side, self.unmirrored_in_use.clone())
     }
 
-    /// True if the mirror would begin with this topic of the source, which can be newer than the
-    /// listings of the plan.
+    /// True if the mirror would start replicating this source topic, which may be newer than the
+    /// plan's listings.
     pub fn would_begin(&self, name: &str) -> bool {
         match self.topics.get(name) {
             Some(topic) if !topic.awaits_listing() => {
@@ -229,8 +233,8 @@ impl Plan {
         }
     }
 
-    /// The cluster whose quotas and configs of groups count. They belong to a whole cluster, and
-    /// two directions would undo each other.
+    /// The cluster that is authoritative for quotas and group configs. They apply to a whole
+    /// cluster, so syncing them in both directions would undo changes.
     pub fn cluster_settings(&self) -> Direction {
         match only_side(self.topics.values().map(TopicPlan::next_direction)) {
             Direction::Open => self.new_topics,
@@ -262,7 +266,7 @@ struct Pair<'s> {
     has_unrecorded_command: bool,
 }
 
-/// The direction, the next act and the permissions of each topic in the snapshot.
+/// The direction, the next action and the permissions of each topic in the snapshot.
 pub fn plan(snapshot: &Snapshot) -> Plan {
     let new_topics = Positions::of_new_topics(snapshot);
     let all_topics: Vec<Topic<'_>> = snapshot
@@ -318,7 +322,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
     plan
 }
 
-/// The side that all of these directions have, unless they are open.
+/// The direction that all of these share, ignoring `Open`. `Open` if they differ.
 fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
     let mut known = directions.filter(|direction| *direction != Direction::Open);
     let Some(first) = known.next() else {
@@ -331,8 +335,9 @@ fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
     }
 }
 
-/// The cluster of all topics. If both clusters have active topics, it is the cluster of the last
-/// command for all topics, and the first start of a pair counts as such a command.
+/// The active cluster for new topics: the one where all topics are active. If both clusters have
+/// active topics, the last command for all topics decides, and the first start of a pair counts as
+/// such a command.
 fn direction_of_new_topics(
     snapshot: &Snapshot,
     positions: &Positions,
@@ -341,7 +346,7 @@ fn direction_of_new_topics(
     let recorded = positions.direction();
     let of_all_topics = only_side(topics.iter().map(|topic| topic.in_use()));
 
-    // A conflict of single topics says nothing about the others.
+    // A conflict over individual topics says nothing about the others.
     let has_conflict = topics
         .iter()
         .any(|topic| topic.recorded == Direction::Conflict);
@@ -349,13 +354,13 @@ fn direction_of_new_topics(
         return Direction::Conflict;
     }
 
-    // The applications have moved, be it with one command or topic by topic.
+    // The applications have moved, either with one command or topic by topic.
     if of_all_topics != Direction::Open && topics.iter().any(|topic| topic.was_moved()) {
         return of_all_topics;
     }
 
-    // Version 0.3.0 records a command for all topics only in the topics. A later command for all
-    // topics would have turned them.
+    // Version 0.3.0 records a command for all topics only in each topic's record. A later command
+    // for all topics would have reversed their direction.
     let imported = only_side(
         topics
             .iter()
@@ -381,14 +386,14 @@ fn first_start(snapshot: &Snapshot, topics: &[&Topic<'_>]) -> Direction {
     let first_turns = || topics.iter().filter(|topic| !topic.was_moved());
     let is_copied_from = |side| first_turns().any(|topic| topic.in_use() == side);
 
-    // The file can be younger than the copies.
+    // The configuration file may be newer than the mirrored topics.
     let named = snapshot.first_active;
     if named != Direction::Open && !is_copied_from(named.reversed()) {
         return named;
     }
 
-    // Two files are alike. If only one cluster has originals with records, clients use it. An empty
-    // topic says nothing.
+    // With one configuration file per site, neither names the active cluster. If only one cluster
+    // has non-empty topics that are not copies, clients use that one.
     let mut is_source_written = false;
     let mut is_destination_written = false;
     for topic in first_turns().filter(|topic| topic.facts.is_selected) {
@@ -415,15 +420,15 @@ impl Pair<'_> {
         is_standby.then_some(Standby(()))
     }
 
-    /// The standby of new topics records that it is one.
+    /// If this site is the standby for new topics, it records that.
     fn update(&self, topics: &[&Topic<'_>]) -> Option<Update> {
         let positions = &self.new_topics;
         if self.snapshot.link == Link::Unreadable || self.new_direction != Direction::Source {
             return None;
         }
 
-        // A listing that is older than a topic lacks it, just as it lacks a deleted one. So all
-        // topics only seem to have moved while the pair still copies such a topic.
+        // A topic is missing from a listing that predates it, just like a deleted topic. While the
+        // reverse mirror still replicates such a topic, it only looks as if all topics had moved.
         let is_unlisted_original =
             |topic: &&Topic<'_>| topic.is_theirs() && topic.facts.destination.log == Log::Absent;
         if positions.direction() == Direction::Destination
@@ -463,7 +468,7 @@ impl<'s> Topic<'s> {
         let is_released =
             positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
 
-        // The lost records can have had a later command, so the remaining ones decide nothing.
+        // The lost records may have included a later command, so the remaining ones prove nothing.
         let lost_records_at = site_with_lost_records(facts, &positions, snapshot)
             .filter(|_| facts.finished_on.is_none());
         let recorded = match facts.finished_on {
@@ -480,7 +485,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The note of the other site can be outdated, so it does not end a turn of this mirror.
+    /// The other site's note that a topic is no longer mirrored may be outdated, so it does not end
+    /// a turn of this mirror.
     fn is_unmirrored(&self) -> bool {
         let Positions { ours, theirs, .. } = self.positions;
         let facts = self.facts;
@@ -502,9 +508,9 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// A topic without a direction also counts if it has records at the destination, because the
-    /// loss of a state topic leaves such topics on the active cluster. An empty one may be a typing
-    /// error with `auto.create.topics.enable`.
+    /// A topic without a direction also counts if it has records on the destination, because losing
+    /// a state topic leaves such topics on the active cluster. An empty one may just be a typo
+    /// combined with `auto.create.topics.enable`.
     fn may_be_used_at_destination(&self) -> bool {
         if self.recorded != Direction::Open {
             return matches!(self.in_use(), Direction::Destination | Direction::Conflict);
@@ -515,8 +521,8 @@ impl<'s> Topic<'s> {
         self.facts.is_selected && destination.is_written().unwrap_or(is_only_there)
     }
 
-    /// The side of a stop of all topics that has no record of its command, and that no later
-    /// command has turned.
+    /// The direction set by a stop of all topics whose command was not recorded, unless a later
+    /// command has reversed it.
     fn of_unrecorded_command_for_all(&self) -> Direction {
         let (site, position) = match self.in_use() {
             Direction::Source => (&self.facts.source, &self.positions.theirs),
@@ -554,14 +560,13 @@ impl<'s> Topic<'s> {
         })
     }
 
-    /// True if the other mirror of the pair has the topic, or claims it.
+    /// True if the reverse mirror is replicating the topic, or has claimed it.
     fn is_theirs(&self) -> bool {
         let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() || theirs.has_claim
     }
 
-    /// True if the view still shows a turn of the pair that has ended before the turn of this
-    /// mirror.
+    /// True if our view of the other site still shows a turn that ended before this mirror's turn.
     fn has_old_view(&self) -> bool {
         let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() && (1..self.positions.ours.turn).contains(&theirs.turn)
@@ -616,7 +621,7 @@ impl<'s> Topic<'s> {
             return false;
         }
 
-        // A mutual pair has checked this before its claim.
+        // If both mirrors name each other, this was checked before the claim.
         let is_topic_that_was_left = link == Link::Mutual
             || theirs.copied_from.is_zero()
             || is_known(
@@ -644,7 +649,8 @@ impl<'s> Topic<'s> {
         link != Link::Unreadable && (is_first_start || (is_new(ours.phase) && is_new(theirs.phase)))
     }
 
-    /// The permission to fence or to remove. Each check stands for a fact at the top of this file.
+    /// The permission to fence or to remove records. Each check proves a fact from the module
+    /// comment.
     fn standby(&self, pair: &Pair<'_>) -> Result<Standby, NoStandby> {
         if self.positions.ours.phase != Phase::Copying || self.recorded != Direction::Source {
             return Err(NoStandby::NotCopied);
@@ -669,8 +675,8 @@ impl<'s> Topic<'s> {
             return None;
         }
 
-        // The records of an earlier topic of this name count too, so that the numbers never go
-        // down.
+        // The records of an earlier topic of this name count too, so that turn numbers never
+        // decrease.
         let records = [&self.facts.source.record, &self.facts.destination.record];
         let last_turn = records
             .into_iter()
@@ -697,12 +703,12 @@ impl<'s> Topic<'s> {
             Phase::Copying if self.facts.held_configs == HeldConfigs::Removed => {
                 return Act::Release;
             }
-            // Without the end of the pair's turn, the topic would look like a loop, and its history
-            // would be old.
+            // Until the end of the reverse mirror's turn is visible, the topic would look like a
+            // mirror loop, and its history would be outdated.
             Phase::Copying if self.has_old_view() => return Act::Wait(WaitCause::OldView),
             Phase::Copying | Phase::Stopping => return Act::Copy,
-            // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor
-            // records of clients.
+            // A stop adds a new topic without claiming it. That is safe only if the reverse mirror
+            // has never had the topic, and clients have not written to the destination.
             Phase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
                 return self.copy_unless_written();
             }
@@ -742,8 +748,9 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The act while the pair copies from another cluster. A command at this site keeps the mirror
-    /// from a topic. So do records at the destination, because this site may have lost its command.
+    /// The action if the other site mirrors from a different cluster. A command at this site keeps
+    /// a topic from being mirrored. So do records on the destination, because this site may have
+    /// lost its command.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(WaitCause::NoActiveCluster)
@@ -756,8 +763,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The act of a copy that begins without a claim. Records at the destination are those of
-    /// clients.
+    /// The action for a topic that starts without a claim. Any records on the destination were
+    /// written by clients.
     fn copy_unless_written(&self) -> Act {
         match self.facts.destination.log.is_written() {
             Some(false) => Act::Copy,
@@ -766,8 +773,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// True if the source has another topic than this mirror has stopped, and no way back has
-    /// created it.
+    /// True if the source topic is not the one that this mirror stopped, and was not created by a
+    /// failback.
     fn has_unrelated_source(&self) -> bool {
         let ours = self.positions.ours;
         ours.phase == Phase::Stopped
@@ -775,7 +782,8 @@ impl<'s> Topic<'s> {
             && self.facts.source.has_lost(ours.copied_from)
     }
 
-    /// The act for a topic that at least one mirror has stopped, and that neither has now.
+    /// The action for a topic that at least one mirror has stopped, and that neither replicates
+    /// now.
     fn after_stop(&self) -> Act {
         let Positions { link, ours, theirs } = self.positions;
         let destination = self.facts.destination.log;
@@ -783,8 +791,8 @@ impl<'s> Topic<'s> {
         if self.has_unrelated_source() {
             return Act::Wait(WaitCause::NoActiveCluster);
         }
-        // A pair that does not name this mirror begins its turns by hand, so this mirror takes only
-        // its first turn by itself.
+        // If the reverse mirror does not name this one, its turns are started manually. This mirror
+        // then starts only its first turn automatically.
         if link != Link::Mutual && ours.phase.has_turn() {
             return Act::Wait(WaitCause::ActiveHere);
         }
@@ -797,7 +805,7 @@ impl<'s> Topic<'s> {
                 Act::Claim
             }
             _ if destination == Log::Absent => Act::Wait(WaitCause::Deleted),
-            // A topic that somebody has created in place of the stopped topic never was a standby.
+            // A topic that someone created to replace the stopped topic was never a standby.
             Direction::Source
                 if is_known(
                     destination,
@@ -811,8 +819,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The act for a topic that no mirror has had. The mirror never begins by itself with a log
-    /// that has records: they were never a copy.
+    /// The action for a topic that was never mirrored. Mirroring never starts automatically into a
+    /// log that has records, because they are not a copy.
     fn as_new_topic(&self, pair: &Pair<'_>) -> Act {
         let is_only_at_source = self.facts.destination.log == Log::Absent;
         let direction = match (self.recorded, pair.new_direction) {
@@ -827,8 +835,8 @@ impl<'s> Topic<'s> {
             return Act::Wait(WaitCause::LogUnread);
         };
 
-        // While both clusters have clients, a new topic may belong to either. A topic that both
-        // have waits: one record can be a mistake.
+        // While both clusters have clients, a new topic may belong to either. A topic that exists
+        // on both has to wait, because a single record may be a mistake.
         let is_in_use_at_source =
             is_written.source && self.recorded == Direction::Open && pair.is_source_active;
 
@@ -844,7 +852,8 @@ impl<'s> Topic<'s> {
             }
             Direction::Source => Act::Wait(WaitCause::NoActiveCluster),
 
-            // A switch of all topics takes the topics along that would otherwise stay behind.
+            // A switch of all topics includes the topics that would otherwise be left on the old
+            // cluster.
             Direction::Destination if is_only_at_source => {
                 if is_in_use_at_source || pair.snapshot.is_switching_all {
                     Act::Claim
@@ -863,7 +872,7 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The change of this site's record of commands that the records of the pair call for.
+    /// The update to this site's command record that the other site's records require.
     fn update(&self, name: &Arc<str>) -> Option<Update> {
         let positions = &self.positions;
         let Positions { ours, theirs, .. } = positions;
@@ -877,8 +886,8 @@ impl<'s> Topic<'s> {
                 ..positions.as_standby(ours.turn)
             }
         } else if theirs.phase == Phase::Copying && theirs.commands.is_none() && theirs.turn > 0 {
-            // Version 0.3.0 stores no command of this site. It still copies, so its next stop is
-            // later than this command.
+            // Version 0.3.0 does not store this site's command. It is still mirroring, so its next
+            // stop is later than this command.
             let own = ours.own().filter(|own| own.later_turn.is_none())?;
             Commands {
                 own: Some(Promotion {
@@ -905,7 +914,7 @@ fn site_with_lost_records(
     positions: &Positions,
     snapshot: &Snapshot,
 ) -> Option<Side> {
-    // Only the records of a mirror that has run as a pair can be missed.
+    // Records can be missing only if the mirror has run as part of a pair.
     if !positions.link.counts_turns() {
         return None;
     }

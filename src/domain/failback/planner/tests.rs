@@ -1,5 +1,10 @@
-//! The decisions of the planner, as tables. `src/simulation/directions` has the search over all
-//! orders.
+//! Table tests of the planner, which decides from the state records of both sites which cluster of
+//! a pair is active for each topic, and what the mirror does next. `src/simulation/directions`
+//! explores all orders of events.
+//!
+//! A *command* is a switch or failover, and a *turn* is a numbered period in which one mirror
+//! replicates a topic. "Here" and "ours" refer to the destination's site, "there" and "theirs" to
+//! the source's.
 
 use Act::Wait;
 
@@ -103,7 +108,7 @@ fn plan_topic(link: Link, topic: TopicFacts) -> TopicPlan {
 }
 
 #[test]
-fn the_turns_of_a_version_without_commands_give_the_act() {
+fn turn_numbers_decide_the_action_when_no_command_is_recorded() {
     use Link::{Mutual, NeverRan, OneSided, OtherCluster, Unreadable};
     let restoring = TopicValue {
         write_denied: true,
@@ -195,7 +200,7 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
 }
 
 #[test]
-fn the_history_orders_stops_from_before_the_pair() {
+fn partition_history_orders_stops_that_predate_the_pair() {
     let recreated = TopicValue {
         source_topic_id: NEW,
         ..stopped_here(0)
@@ -224,7 +229,7 @@ fn the_history_orders_stops_from_before_the_pair() {
 }
 
 #[test]
-fn the_copy_of_a_source_without_topic_ids_counts_as_a_turn() {
+fn a_topic_from_a_source_without_topic_ids_still_counts_as_mirrored() {
     let stopped = TopicValue {
         desired: DesiredState::Stopped,
         ..TopicValue::default()
@@ -237,8 +242,8 @@ fn the_copy_of_a_source_without_topic_ids_counts_as_a_turn() {
 }
 
 #[test]
-fn a_second_failover_that_the_other_site_has_not_seen_is_a_conflict() {
-    // The source has taken over after the command of this site at the time 10.
+fn a_failover_unaware_of_the_other_sites_failover_is_a_conflict() {
+    // The source became active after accepting this site's command from time 10.
     let mut topic = facts(Some(stopped_here(2)), Some(stopped_there(3)));
     topic.destination.commands = Some(command(2, 10, None));
     topic.source.commands = Some(command(3, 20, Some(10)));
@@ -267,7 +272,7 @@ fn a_second_failover_that_the_other_site_has_not_seen_is_a_conflict() {
 }
 
 #[test]
-fn a_command_after_the_restore_of_an_old_disk_is_a_conflict() {
+fn a_failover_after_restoring_an_old_disk_is_a_conflict() {
     let mut topic = facts(Some(copying(2)), Some(stopped_there(3)));
     topic.source.commands = Some(command(3, 20, Some(10)));
     let commands = topic_after_command(Link::Unreadable, &topic, PromotionCause::Failover, 30);
@@ -281,7 +286,7 @@ fn a_command_after_the_restore_of_an_old_disk_is_a_conflict() {
 }
 
 #[test]
-fn a_cluster_that_was_built_anew_sees_the_commands_of_the_other_site() {
+fn a_rebuilt_cluster_still_detects_a_conflict_with_the_other_site() {
     let mut topic = facts(Some(stopped_here(0)), Some(stopped_there(1)));
     topic.destination.commands = Some(command(0, 10, None));
     topic.source.commands = Some(command(1, 20, None));
@@ -292,7 +297,7 @@ fn a_cluster_that_was_built_anew_sees_the_commands_of_the_other_site() {
 }
 
 #[test]
-fn a_turn_that_ended_before_its_hold_does_not_outlive_its_topic() {
+fn an_early_failover_no_longer_applies_once_its_topic_is_deleted() {
     let mut topic = with_logs(
         facts(None, None),
         log(SOURCE, true),
@@ -321,7 +326,7 @@ fn a_turn_that_ended_before_its_hold_does_not_outlive_its_topic() {
 }
 
 #[test]
-fn a_way_back_does_not_begin_with_a_topic_that_no_record_knows() {
+fn failback_does_not_start_into_a_topic_with_an_unknown_id() {
     let unheld = TopicValue {
         desired: DesiredState::Stopped,
         ..copying(1)
@@ -338,7 +343,7 @@ fn a_way_back_does_not_begin_with_a_topic_that_no_record_knows() {
 }
 
 #[test]
-fn a_later_command_for_all_topics_overrides_that_for_a_topic_which_its_site_lacked() {
+fn a_later_failover_of_all_topics_overrides_one_for_an_unmirrored_topic() {
     let mut topic = with_logs(
         facts(None, None),
         log(SOURCE, true),
@@ -357,7 +362,7 @@ fn a_later_command_for_all_topics_overrides_that_for_a_topic_which_its_site_lack
 }
 
 #[test]
-fn a_command_outlasts_the_record_of_an_earlier_topic() {
+fn a_failover_counts_despite_a_stale_record_of_a_recreated_topic() {
     let old_turn = TopicValue {
         source_topic_id: NEW,
         destination_topic_id: NEW,
@@ -378,7 +383,7 @@ fn a_command_outlasts_the_record_of_an_earlier_topic() {
 }
 
 #[test]
-fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
+fn a_write_on_the_standby_does_not_reverse_an_empty_topic() {
     let topic = with_logs(
         facts(Some(copying(1)), None),
         log(SOURCE, false),
@@ -397,10 +402,10 @@ fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
 }
 
 #[test]
-fn a_new_topic_follows_the_last_command_for_all_topics() {
+fn a_new_topic_follows_the_last_failover_of_all_topics() {
     let empty = log(NEW, false);
     let written = log(NEW, true);
-    // The act while new topics belong to the source, to the destination, and to neither.
+    // The action when new topics are active on the source, on the destination, and on neither.
     for (source, destination, wanted) in [
         (
             empty,
@@ -443,7 +448,7 @@ fn a_new_topic_follows_the_last_command_for_all_topics() {
 }
 
 #[test]
-fn a_stop_of_all_topics_by_the_old_version_moves_the_new_topics() {
+fn an_old_versions_stop_of_all_topics_sets_the_direction_of_new_topics() {
     let stopped = TopicValue {
         stopped_with_all: true,
         ..stopped_there(2)
@@ -459,7 +464,7 @@ fn a_stop_of_all_topics_by_the_old_version_moves_the_new_topics() {
 }
 
 #[test]
-fn only_a_command_and_known_facts_make_a_standby() {
+fn fencing_and_repair_require_a_confirmed_direction_and_readable_state() {
     use NoStandby::{NoCommand, NotCopied, Unread};
     let first_copy = facts(Some(copying(1)), None);
     let of_empty_topic = with_logs(
@@ -563,7 +568,7 @@ fn begun_at_destination(topics: Vec<(&str, TopicFacts)>) -> Plan {
 }
 
 #[test]
-fn new_topics_follow_topics_that_have_all_moved_by_name() {
+fn new_topics_follow_once_all_topics_were_switched_individually() {
     let planned = begun_at_destination(vec![
         ("moved", switched_to_source()),
         ("new", declared_on_both()),
@@ -579,7 +584,7 @@ fn new_topics_follow_topics_that_have_all_moved_by_name() {
 }
 
 #[test]
-fn a_listing_that_is_older_than_a_topic_records_no_move_of_all_topics() {
+fn a_stale_topic_listing_is_not_mistaken_for_a_switch_of_all_topics() {
     let unlisted = with_logs(facts(None, Some(copying(1))), Log::Absent, Log::Absent);
     let planned = begun_at_destination(vec![("moved", switched_to_source()), ("stays", unlisted)]);
 
@@ -588,7 +593,7 @@ fn a_listing_that_is_older_than_a_topic_records_no_move_of_all_topics() {
 }
 
 #[test]
-fn a_default_sets_no_fence_while_both_clusters_have_active_topics() {
+fn a_new_topic_is_not_fenced_while_both_clusters_have_active_topics() {
     let fence_beside = |other: TopicFacts| {
         let planned = plan(&Snapshot {
             topics: [
@@ -643,7 +648,7 @@ fn one_topic_in_conflict_does_not_block_new_topics() {
 }
 
 #[test]
-fn a_site_that_has_lost_its_records_waits() {
+fn lost_state_records_cause_a_conflict_instead_of_a_failback() {
     let stopped_at_source = |turn, seen_ms| {
         let mut topic = facts(None, Some(stopped_there(turn)));
         topic.source = with_command(topic.source, command(turn, 10, seen_ms));
@@ -666,7 +671,7 @@ fn a_site_that_has_lost_its_records_waits() {
 }
 
 #[test]
-fn a_site_that_has_lost_its_records_does_not_claim_its_empty_topics() {
+fn a_site_that_lost_its_state_topic_does_not_mirror_into_its_empty_topics() {
     let mut empty = with_logs(
         facts(None, None),
         log(SOURCE, true),
@@ -698,7 +703,7 @@ fn a_switch_waits_for_a_new_topic_whose_logs_are_not_read() {
 }
 
 #[test]
-fn only_a_failover_gives_a_permit() {
+fn only_a_failover_approves_removing_diverged_records() {
     let without_command = || facts(Some(copying(2)), Some(stopped_there(1)));
     let mut failover = without_command();
     failover.source = with_command(failover.source, command(1, 10, None));
@@ -727,7 +732,7 @@ fn only_a_failover_gives_a_permit() {
 }
 
 #[test]
-fn a_failover_of_a_topic_that_a_switch_has_made_active_is_needless() {
+fn a_failover_of_an_already_switched_topic_is_recorded_as_needless() {
     let switched = switched_to_source();
     let mut seen_from_source = facts(Some(stopped_here(1)), Some(copying(2)));
     seen_from_source.destination.commands = switched.source.commands;
@@ -746,7 +751,7 @@ fn a_failover_of_a_topic_that_a_switch_has_made_active_is_needless() {
 }
 
 #[test]
-fn a_site_that_was_known_to_have_no_records_causes_no_conflict_after_a_switch() {
+fn missing_state_records_are_no_conflict_if_the_state_topic_was_not_replaced() {
     let mut topic = facts(Some(stopped_here(3)), None);
     topic.destination.commands = Some(command(3, 20, Some(10)));
     let mut after_switch = snapshot(Link::Mutual, topic);

@@ -1,5 +1,9 @@
-//! Judges one principal: first its topics, and then the groups and transactional ids that it needs
-//! for them.
+//! Checks which permissions one principal would lose by moving from the source to the destination
+//! cluster: first on its topics, then on the groups and transactional IDs that it needs for them.
+//!
+//! Resources are checked in *runs*: ranges of names on which the principal has the same
+//! permissions. Losses go into a `Tally`, either as certain denials or, if the ACLs are
+//! inconclusive, as warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -9,7 +13,7 @@ use super::outcome::{BothRights, Doubt, PermissionChange};
 use super::tally::{CommonLoss, LostRight, Need, Tally};
 use crate::access::acls::{AclRule, Operation};
 
-/// The further operations on a topic. Create is not among them, because the copy exists.
+/// The other operations on a topic. Create is left out, because the mirrored topic already exists.
 const OTHERS_ON_TOPIC: [Operation; 5] = [
     Operation::Delete,
     Operation::Alter,
@@ -21,24 +25,24 @@ const OTHERS_ON_TOPIC: [Operation; 5] = [
 /// A principal, with the topics that it may use at the source.
 pub(super) struct Client<'a> {
     principal: &'a str,
-    /// The loss that a refused right of this principal is.
+    /// How to report a permission that the destination denies to this principal.
     refusal: LostRight,
     reads: Vec<Run>,
     writes: Vec<Run>,
-    /// The topics that an ACL lets this principal read or write by its name.
+    /// The topics that an ACL naming this principal lets it read or write.
     named: Vec<Run>,
     /// The part of `reads` that the destination may allow too.
     still_reads: Vec<Run>,
 }
 
-/// The fate of a client's groups, or of its transactional ids.
+/// What happens to a client's groups, or to its transactional IDs.
 #[derive(Default)]
 struct Identities<'a> {
     /// The client may keep at least one name.
     keeps_one: bool,
-    /// The ACLs that name the client, and of whose names the destination refuses every one.
+    /// The ACLs that name the client, and cover only resources that the destination denies.
     void_grants: BTreeSet<&'a AclRule>,
-    /// One example for each doubt.
+    /// One example for each warning.
     doubts: BTreeMap<Doubt, AclRule>,
 }
 
@@ -106,7 +110,7 @@ impl<'a> Client<'a> {
         let right = || topics.right(self.principal, run, operation);
         match outcome {
             PermissionChange::Unused | PermissionChange::Kept => {}
-            // The judgement of `User:*` has this loss.
+            // This loss is already reported for `User:*`.
             _ if rights.is_like_everybody() => {}
             PermissionChange::Doubtful(doubt) => {
                 tally.lose_rights(LostRight::Doubtful(doubt), [right()], runs)
@@ -148,7 +152,8 @@ impl<'a> Client<'a> {
         self.report(found, Operation::Read, &self.reads, tally);
     }
 
-    /// Most producers have no transactions, so the loss of a right of all users is only a doubt.
+    /// Most producers do not use transactions, so losing a permission of `User:*` is only a
+    /// warning.
     pub(super) fn judge_transactional_ids(&self, ids: &Names<'a>, tally: &mut Tally) {
         let others = [Operation::TwoPhaseCommit];
         let found = self.identities(ids, Operation::Write, &others, &self.writes);
@@ -198,7 +203,8 @@ impl<'a> Client<'a> {
                 found.void_grants.extend(own_grants);
             }
 
-            // The judgement of `User:*` has the losses of a client that no ACL tells from others.
+            // If no ACL distinguishes this client from other users, its losses are reported for
+            // `User:*`.
             if !is_named && rights.is_like_everybody() {
                 continue;
             }
@@ -221,7 +227,8 @@ impl<'a> Client<'a> {
         found
     }
 
-    /// No ACL tells for which topics a client uses a name, so a loss concerns all of them.
+    /// ACLs do not show for which topics a client uses a group or transactional ID, so a loss
+    /// affects all of its topics.
     fn report(
         &self,
         mut found: Identities<'a>,
@@ -233,7 +240,8 @@ impl<'a> Client<'a> {
             let rights = narrowed(found.void_grants, operation);
             tally.lose_rights(self.refusal, rights, &self.named);
 
-            // The principal may be no client of the topics that it can use only as any user.
+            // The principal may not actually use the topics that it can access only through
+            // `User:*`.
             let mut named = Marks::default();
             named.mark(&self.named);
             let others = named.split(topics).unmarked;

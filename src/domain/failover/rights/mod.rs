@@ -1,9 +1,9 @@
-//! Compares the rights of applications at both clusters. Must not send requests, nor decide a
-//! single request: `access::authorizer` does.
+//! Compares the permissions of applications on both clusters, to find clients that would be denied
+//! after a switch or failover. `access::authorizer` evaluates the individual requests.
 //!
-//! ACLs show what a principal may do, and not what it does. So a lost right is a refusal only if
-//! an ACL of the source gives it to a client of the topics by name, or if no client keeps it. Each
-//! other loss is a [`Doubt`].
+//! ACLs show what a principal may do, not what it actually does. A lost permission therefore counts
+//! as a denial only if a source ACL grants it by name to a client of the topics, or if no client
+//! keeps it. Any other loss is only a warning, a [`Doubt`].
 
 mod client;
 mod names;
@@ -31,11 +31,11 @@ pub struct Facts<'f> {
     pub authorizers: BySide<&'f Authorizer>,
     pub topics: &'f BTreeSet<Arc<str>>,
     pub state_topic: &'f str,
-    /// The principals of truemirror's logins. Brokers can map a login to another principal.
+    /// The principals that truemirror authenticates as. Brokers may map them to other principals.
     pub own_principals: BySide<Option<&'f str>>,
     /// True for a principal that need not work at the destination.
     pub is_ignored: &'f dyn Fn(&str) -> bool,
-    /// The principals that can log in at the source, and not at the destination.
+    /// The principals that have credentials on the source, but not on the destination.
     pub without_login: &'f BTreeSet<Arc<str>>,
 }
 
@@ -96,8 +96,9 @@ struct OwnPrincipals<'f> {
 }
 
 impl<'f> OwnPrincipals<'f> {
-    /// Only truemirror writes the state topic, so an ACL that allows this by name gives a mapped
-    /// principal away. At a source truemirror may only need Read, which other tools can have too.
+    /// Only truemirror writes to the state topic, so an ACL that allows this by name reveals its
+    /// mapped principal. On a source, truemirror may need only Read, which other tools can have
+    /// too.
     fn of(facts: &Facts<'f>) -> Self {
         let users_on = |side: Side, operation| -> BTreeSet<&'f str> {
             let authorizer: &'f Authorizer = facts.authorizers[side];

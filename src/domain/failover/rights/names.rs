@@ -1,6 +1,8 @@
-//! Divides the resources of one type into runs on which a principal has the same rights. A
-//! comparison judges one name of each run, so its cost follows the number of ACLs, and not the
-//! number of principals times that of the topics.
+//! Speeds up the comparison of ACLs between two clusters. It sorts the resource names of one type,
+//! and splits them into *runs*: ranges of names on which a principal has the same permissions.
+//!
+//! The comparison checks one name per run, so its cost grows with the number of ACLs rather than
+//! with principals times topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +14,7 @@ use crate::access::authorizer::{ALL_NAMES, ANY_ENDING, Authorizer, EVERYBODY};
 use crate::access::hosts::Hosts;
 use crate::side::BySide;
 
-/// Positions in [`Names`].
+/// A range of indices into [`Names`].
 pub(super) type Run = Range<usize>;
 
 pub(super) struct Names<'a> {
@@ -26,7 +28,7 @@ pub(super) struct Names<'a> {
     named_acls: BTreeMap<&'a str, Vec<&'a AclRule>>,
 }
 
-/// The ACLs of a resource that bind all users, without their patterns.
+/// The ACLs of a resource that apply to all users, without their patterns.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CommonRights {
     is_guarded: bool,
@@ -82,8 +84,8 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// One name for each set of resources that the ACLs tell apart. An application can choose any
-    /// name for a group or a transactional id.
+    /// One name for each set of resources that the ACLs distinguish. An application can choose any
+    /// name for a group or a transactional ID.
     pub(super) fn all_possible(kind: ResourceType, authorizers: BySide<&'a Authorizer>) -> Self {
         let mut names = BTreeSet::from([Arc::from(ANY_ENDING.to_string())]);
         for rule in acls_of_both(authorizers, kind) {
@@ -129,7 +131,7 @@ impl<'a> Names<'a> {
         runs.map(|(start, end)| *start..*end).collect()
     }
 
-    /// The names of a class are sorted, so the names that an ACL matches follow each other.
+    /// The names of a class are sorted, so those that an ACL matches are contiguous.
     fn matched_by(&self, rule: &AclRule, class: &Run) -> Run {
         if rule.pattern_type == PatternType::Literal && &*rule.resource_name == ALL_NAMES {
             return class.clone();
@@ -183,11 +185,11 @@ fn acls_of_both(
     at_source.chain(authorizers.destination.acls.of_type(kind))
 }
 
-/// A set of positions in [`Names`].
+/// A set of indices into [`Names`].
 #[derive(Debug, Default)]
 pub(super) struct Marks(Vec<bool>);
 
-/// The parts of some runs, by their marks.
+/// Runs split into their marked and unmarked parts.
 #[derive(Debug, Default)]
 pub(super) struct Split {
     pub(super) marked: Vec<Run>,

@@ -1,4 +1,6 @@
-//! Compares the rights of one principal on one resource at both clusters, from all hosts.
+//! Compares the permissions of one principal on one resource between the source and the
+//! destination, for every client address that the ACLs distinguish. The result says whether an
+//! operation would still be allowed after a switch or failover.
 
 use std::collections::BTreeSet;
 
@@ -7,38 +9,39 @@ use crate::access::authorizer::{Decision, EVERYBODY, Rights, allows};
 use crate::access::hosts::{Hosts, Origin};
 use crate::side::BySide;
 
-/// Why the ACLs do not tell whether an application works at the destination.
+/// Why the ACLs do not show whether an application would work on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
     /// The resource has no ACL at the source, which may then allow it to everybody.
     OpenSource,
-    /// The resource has no ACL at the destination, which hides whether it then allows everybody.
+    /// The resource has no ACL on the destination, whose brokers hide whether they then allow
+    /// everyone.
     OpenDestination,
     /// The result depends on the address of the client.
     Hosts,
-    /// The destination gives only a part of a right for all users, or for many names.
+    /// The destination grants only part of a permission that covers all users or many names.
     Narrowed,
     /// The destination lacks an operation that plain producers and consumers do not need.
     OtherOperation,
-    /// The destination lacks the login of a user who has only the rights of all users.
+    /// The destination has no credentials for a user who has only the permissions of `User:*`.
     Login,
-    /// The principal that lacks a right may be truemirror's.
+    /// The principal that is missing a permission may be truemirror's own.
     OwnPrincipal,
 }
 
-/// The fate of an operation in a switch.
+/// What happens to a permission in a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PermissionChange {
-    /// The source refuses the operation.
+    /// The source denies the operation.
     Unused,
     Kept,
     Doubtful(Doubt),
-    /// The source allows the operation, and the destination refuses it from every host.
+    /// The source allows the operation, and the destination denies it from every host.
     Refused,
 }
 
 impl PermissionChange {
-    /// True if a switch takes the operation from no client.
+    /// True if no client loses the operation in a switch.
     pub(super) const fn is_safe(self) -> bool {
         matches!(self, Self::Unused | Self::Kept)
     }
@@ -47,7 +50,7 @@ impl PermissionChange {
 pub(super) struct BothRights<'a> {
     principal: &'a str,
     rights: BySide<Rights<'a>>,
-    /// One origin for each set of clients that the ACLs tell apart.
+    /// One origin for each set of clients that the ACLs distinguish.
     origins: BTreeSet<Origin>,
 }
 
@@ -74,7 +77,7 @@ impl<'a> BothRights<'a> {
             return PermissionChange::Unused;
         };
 
-        // A client can have another address after a switch, so a right from any host leaves hope.
+        // A client's address may change in a switch, so being allowed from any host may be enough.
         let is_denied = |origin| at_destination(origin) == Decision::Denied;
         match worst {
             Decision::Allowed if self.needs_network(operation) => {
@@ -109,14 +112,14 @@ impl<'a> BothRights<'a> {
             .collect()
     }
 
-    /// True if the principal has a name, but no ACL of the resource tells it from other users.
+    /// True for a specific principal that no ACL of the resource distinguishes from other users.
     pub(super) fn is_like_everybody(&self) -> bool {
         let mut entries = self.rights.iter().flat_map(|(_, rights)| &rights.entries);
         self.principal != EVERYBODY && entries.all(|entry| &*entry.rule.principal == EVERYBODY)
     }
 
     /// Brokers before Kafka 4.4 accept an ACL for a network, but match no client with it. Brokers
-    /// do not tell their version.
+    /// do not report their version.
     fn needs_network(&self, operation: Operation) -> bool {
         let rights = &self.rights.destination;
         let has_network = rights.entries.iter().any(|entry| {

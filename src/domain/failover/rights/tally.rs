@@ -1,4 +1,6 @@
-//! Collects the losses of all principals, and makes the result of a comparison of them.
+//! Collects the permissions that each principal would lose by moving to the destination cluster,
+//! and summarizes them as certain denials, missing credentials and warnings. Topics are passed as
+//! *runs*, which are index ranges in a sorted list of names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,12 +9,12 @@ use super::names::{Marks, Names, Run};
 use super::outcome::Doubt;
 use crate::access::acls::AclRule;
 
-/// Something that some principals have at the source, and not surely at the destination.
+/// Access that some principals have on the source, but may not have on the destination.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Gap {
     pub principals: BTreeSet<Arc<str>>,
-    /// The rights, each as the ACL that would give it. A doubt has only examples, and a missing
-    /// login has none.
+    /// The permissions, each as the ACL that would grant it. A warning has only examples, and
+    /// missing credentials have none.
     pub rights: BTreeSet<AclRule>,
     /// The topics whose clients it concerns.
     pub topics: BTreeSet<Arc<str>>,
@@ -20,13 +22,13 @@ pub struct Gap {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Comparison {
-    /// The destination refuses these applications, unless they are its super users.
+    /// The destination denies these applications, unless they are superusers there.
     pub refused: Option<Gap>,
-    /// These applications cannot log in at the destination.
+    /// These applications cannot authenticate to the destination.
     pub without_login: Option<Gap>,
     pub doubts: BTreeMap<Doubt, Gap>,
-    /// Only super users, or truemirror's principal, can use these topics at the source. The
-    /// destination may refuse such a client.
+    /// Only superusers or truemirror can use these topics on the source. The destination may deny
+    /// such a client.
     pub topics_without_client: BTreeSet<Arc<str>>,
 }
 
@@ -38,7 +40,7 @@ pub(super) enum LostRight {
     Doubtful(Doubt),
 }
 
-/// A thing that some client of each topic in use needs.
+/// A permission that at least one client of each topic in use needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
     Read,
@@ -46,7 +48,7 @@ pub(super) enum Need {
     Group,
 }
 
-/// A refused right whose principal may or may not be a client of the topics.
+/// A denied permission whose principal may or may not be a client of the topics.
 pub(super) struct CommonLoss {
     pub(super) need: Need,
     pub(super) right: AclRule,
@@ -103,8 +105,8 @@ impl Tally {
     }
 
     pub(super) fn finish(mut self, topics: &Names<'_>) -> Comparison {
-        // If no principal keeps a right, the real clients lose it, whoever they are. Otherwise the
-        // principals that keep it may be the real clients.
+        // If no principal keeps a permission, the real clients lose it, whoever they are. Otherwise
+        // the principals that keep it may be the real clients.
         for lost in std::mem::take(&mut self.common_losses) {
             let kept = self.kept.entry(lost.need).or_default().split(&lost.topics);
             if !kept.unmarked.is_empty() {

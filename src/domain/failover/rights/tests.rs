@@ -1,4 +1,7 @@
-//! Tests of the comparison: a table, a search against single decisions, and a large cluster.
+//! Tests the comparison of permissions between the source and the destination, with tables,
+//! property tests against the authorizer, and a large cluster. ACLs are written as
+//! `user operation resource [host]`: `!` denies, `g:` marks a group, `x:` a transactional ID, and a
+//! trailing `+` a prefix.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -24,7 +27,7 @@ fn authorizer(text: &str) -> Authorizer {
     }
 }
 
-/// truemirror is `tm`, `idle` is ignored, and `lost` has no login at the destination.
+/// truemirror is `tm`, `idle` is ignored, and `lost` has no credentials on the destination.
 fn compare_on(source: &str, destination: &str, topics: &BTreeSet<Arc<str>>) -> Comparison {
     compare(&Facts {
         authorizers: BySide {
@@ -48,7 +51,7 @@ fn refused_rights(comparison: Comparison) -> Vec<AclRule> {
 }
 
 #[test]
-fn a_right_by_name_or_a_right_that_nobody_keeps_is_refused() {
+fn losing_a_named_permission_or_one_that_nobody_keeps_is_reported_as_denied() {
     for (source, destination, missing) in [
         ("a write t1", "", "a write t1"),
         ("a all t+", "a read *", "a write t+"),
@@ -71,7 +74,7 @@ fn a_right_by_name_or_a_right_that_nobody_keeps_is_refused() {
 }
 
 #[test]
-fn equal_or_wider_rights_have_no_finding() {
+fn equal_or_wider_permissions_on_the_destination_have_no_finding() {
     for (source, destination) in [
         ("a read *", "a read t1, a all t2"),
         ("a read t+, a read g:x+", "* all t+, a read g:*"),
@@ -98,7 +101,7 @@ fn equal_or_wider_rights_have_no_finding() {
 }
 
 #[test]
-fn a_loss_that_may_hit_no_application_is_a_doubt() {
+fn a_lost_permission_that_may_affect_no_application_is_only_a_warning() {
     use Doubt::*;
 
     let for_all = "* read t+, * read g:*";
@@ -139,12 +142,12 @@ fn a_loss_that_may_hit_no_application_is_a_doubt() {
 }
 
 #[test]
-fn a_known_super_user_of_the_destination_is_not_refused() {
+fn a_known_superuser_of_the_destination_is_not_reported_as_denied() {
     assert_eq!(compared("root read t+", "!* all *"), Comparison::default());
 }
 
 #[test]
-fn a_finding_names_only_its_topics() {
+fn a_permission_finding_lists_only_the_affected_topics() {
     let only_t1 = BTreeSet::from([Arc::from("t1")]);
 
     let refused = compared("a read t+", "a read t2").refused.unwrap();
@@ -201,7 +204,7 @@ fn consumes(authorizer: &Authorizer, user: &str, origin: Origin, topic: &str, gr
 
 proptest! {
     #[test]
-    fn each_consumer_that_would_be_refused_has_a_finding(
+    fn every_consumer_that_would_be_denied_has_a_finding(
         source in any_acls(),
         destination in any_acls(),
     ) {
@@ -227,7 +230,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_acls_are_never_refused(acls in any_acls()) {
+    fn identical_acls_never_report_a_denial(acls in any_acls()) {
         prop_assert_eq!(compared(&acls, &acls).refused, None);
     }
 }

@@ -1,5 +1,6 @@
-//! The configs under which brokers neither refuse nor change nor delete copied records, and the
-//! values that a stop sets back. Must not change configs.
+//! The config overrides that a destination topic needs while it is mirrored, so that brokers do not
+//! reject, change or delete the mirrored records. The code calls them *held* configs. This file
+//! also computes the values that `stop` (a switch or failover) restores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,12 +44,13 @@ impl HeldRule {
     }
 }
 
-/// The configs that a destination topic needs while it is mirrored, so that its brokers do not
-/// refuse, change or delete copied records. `source` and `destination` are effective values.
-/// Configs that only some broker versions know are held if the destination has them.
+/// The overrides that a destination topic needs while it is mirrored. `source` and `destination`
+/// are effective values. Configs that only some broker versions know are overridden if the
+/// destination has them.
 ///
-/// Retention is off, because truemirror moves the log start with DeleteRecords. This call needs
-/// `delete` in `cleanup.policy`: brokers answer POLICY_VIOLATION for a topic with `compact` only.
+/// Retention is off, because truemirror moves the log start offset with DeleteRecords. That request
+/// needs `delete` in `cleanup.policy`: brokers return POLICY_VIOLATION for a topic with only
+/// `compact`.
 pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>, HeldRule> {
     let compacted = source
         .get("cleanup.policy")
@@ -79,8 +81,8 @@ pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>,
     held
 }
 
-/// The values that `stop` sets back for held configs: the source topic's own value, or `None` for
-/// the broker's default. An excluded config gets back the value from `before`.
+/// The values that `stop` restores for held configs: the source topic's own value, or `None` for
+/// the broker default. An excluded config gets its value from `before`.
 pub fn restored_configs(
     source: &SourceConfigs,
     held: &BTreeMap<Arc<str>, HeldRule>,

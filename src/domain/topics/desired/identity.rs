@@ -1,4 +1,5 @@
-//! Tells by topic ids whether a name still stands for the same topic. Must not list a cluster.
+//! Detects from topic IDs in metadata responses whether a topic was deleted, or recreated under the
+//! same name.
 
 use crate::types::TopicId;
 
@@ -20,9 +21,9 @@ pub enum TopicIdentity {
     },
 }
 
-/// Compares the known topic id with the id in a metadata response. `missed` is the number of
-/// previous answers in a row without the topic. Without topic ids, truemirror cannot detect a topic
-/// that was deleted and created again between two answers.
+/// Compares the known topic ID with the one in a metadata response. `missed` is the number of
+/// consecutive earlier responses without the topic. Without topic IDs, truemirror cannot detect a
+/// topic that was deleted and recreated between two responses.
 pub fn compare_topic_ids(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdentity {
     match found {
         None if missed == 0 => TopicIdentity::Missed,

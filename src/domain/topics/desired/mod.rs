@@ -1,5 +1,8 @@
-//! Computes the desired topics and configs of the destination from both clusters and the policy.
-//! Must not change a cluster.
+//! Computes which topics, partitions and configs the destination should have, from the state of
+//! both clusters and the mirror's settings. `sync::topics` applies the result.
+//!
+//! *Held* configs are the overrides that truemirror sets while a topic is mirrored, such as
+//! unlimited retention.
 
 mod held;
 mod identity;
@@ -63,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_created_topic_has_the_sources_own_configs_and_the_held_ones() {
+    fn a_new_topic_gets_the_source_configs_and_the_mirroring_overrides() {
         let held = values(&[
             ("cleanup.policy", "delete"),
             ("compression.type", "producer"),
@@ -125,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excluded_config_is_neither_created_nor_restored_like_the_sources() {
+    fn an_excluded_config_is_not_taken_from_the_source_at_creation_or_restore() {
         let exclude = |key: &str| key.starts_with("retention.");
         let policy = Policy {
             config_exclude: &exclude,
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_configs_that_would_harm_records_are_changed() {
+    fn only_configs_that_would_harm_mirrored_records_are_overridden() {
         let good = [
             ("cleanup.policy", "delete"),
             ("compression.type", "producer"),
@@ -178,7 +181,7 @@ mod tests {
                 ("message.timestamp.after.max.ms", Some("3600000")),
                 &[("message.timestamp.after.max.ms", "9223372036854775807")],
             ),
-            // Brokers before 3.6 do not know the key and would refuse it.
+            // Brokers before 3.6 do not know the key and would reject it.
             (&[], ("message.timestamp.after.max.ms", None), &[]),
             (
                 &[],
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_lost_when_it_is_missed_twice_or_is_another() {
+    fn a_topic_is_gone_if_it_is_missing_twice_or_has_a_new_id() {
         let none = TopicId([0; 16]);
         let one = TopicId([1; 16]);
         let two = TopicId([2; 16]);
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn another_source_is_taken_only_if_the_configuration_says_so() {
+    fn a_different_source_cluster_is_accepted_only_if_its_id_is_configured() {
         for (configured, begun_with, is_another) in [
             (None, None, false),
             (None, Some("found"), false),

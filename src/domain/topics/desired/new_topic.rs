@@ -1,4 +1,5 @@
-//! Describes the topic and the partitions that the destination lacks. Must not create them.
+//! Decides whether a source topic has to be created on the destination or needs more partitions
+//! there, and with which configs. The caller sends the requests.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl std::fmt::Debug for Policy<'_> {
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Creation {
-    /// The number of the source.
+    /// The partition count of the source topic.
     pub partitions: i32,
     /// Replicas of each; -1: the destination's default.
     pub replication_factor: i16,
@@ -71,9 +72,9 @@ pub struct Creation {
     pub configs: Values,
 }
 
-/// Describes a new destination topic: the [copied](is_copied) configs of the source, and the held
-/// values that all broker versions know. The other held values follow when truemirror holds the
-/// topic.
+/// Describes a new destination topic: the [synced](is_copied) configs of the source, and those of
+/// truemirror's overrides that all broker versions know. The other overrides are set later, before
+/// mirroring begins.
 pub fn creation(partitions: i32, source: &SourceConfigs, policy: Policy<'_>) -> Creation {
     let mut configs: Values = source
         .own

@@ -1,5 +1,5 @@
-//! The topics and sources that a mirror must not copy, with the reasons for operators. Must not
-//! read the state topic.
+//! The topics and source clusters that a mirror must reject, with the messages that explain why:
+//! internal topics, topics that belong to another mirror, and a source with the wrong cluster ID.
 
 use crate::topics::drill::is_of_drill;
 use crate::topics::rescue::{JOURNAL_TOPIC, is_rescue_topic};
@@ -24,8 +24,9 @@ pub fn may_be_mirrored(topic: &str, is_internal: bool) -> bool {
         && !is_of_drill(topic)
 }
 
-/// The reason to refuse the source cluster `cluster_id`: its id differs from the configured id, or,
-/// without a configured id, from the first contact of the mirror. `None` if the cluster is right.
+/// Why the source cluster `cluster_id` is rejected: its ID differs from the configured one or, if
+/// none is configured, from the one that the mirror first connected to. `None` if it is the right
+/// cluster.
 pub fn another_source(
     cluster_id: &str,
     configured: Option<&str>,
@@ -45,7 +46,7 @@ pub fn another_source(
     }
 }
 
-/// The reason to refuse a topic that another mirror has.
+/// Why a topic is rejected when another mirror replicates it.
 pub fn refused_for(mirror: &str) -> String {
     format!(
         "mirror {mirror} mirrors this topic; exclude it from one of both mirrors \
@@ -53,7 +54,7 @@ pub fn refused_for(mirror: &str) -> String {
     )
 }
 
-/// The reason to refuse a destination topic that another mirror has stopped: clients may use it
+/// Why a destination topic is rejected when another mirror has stopped it: clients may be using it
 /// now.
 pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> String {
     format!(

@@ -1,5 +1,8 @@
-//! The topics of a mirror as the data path gets them, with the progress of their preparation.
-//! Must not prepare a topic.
+//! The list of topics that `sync::topics` prepares and hands to a mirror's data path, which fetches
+//! and appends records. Each topic says whether appends may begin.
+//!
+//! A topic is *held* once truemirror's config overrides, such as unlimited retention, are in effect
+//! on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,8 +24,8 @@ pub struct TopicSet {
     /// By destination broker: a sample of the partitions that it leads and that other producers may
     /// write to.
     pub others: BTreeMap<BrokerId, Vec<TopicPartition>>,
-    /// Topics that were stopped, and were not listed since their start. A way back can have changed
-    /// their ids, partitions and history.
+    /// Topics that were stopped, and have not been listed since they were started again. A failback
+    /// may have changed their IDs, partitions and history.
     pub outdated: BTreeSet<Arc<str>>,
 }
 
@@ -33,7 +36,7 @@ impl TopicSet {
         entry.is_some_and(|entry| matches!(entry.gate, TopicGate::Held(_)))
     }
 
-    /// How long the source keeps the deletions of `topic`, if the topic is compacted and its
+    /// How long the source keeps the tombstones of `topic`, if the topic is compacted and its
     /// configs are held.
     pub fn tombstones_kept(&self, topic: &str) -> Option<Duration> {
         match self.topics.get(topic)?.gate {
@@ -57,14 +60,14 @@ pub struct TopicEntry {
     pub gate: TopicGate,
     /// By partition: the records that both logs have from an earlier copy.
     pub shared: Vec<CommonRecords>,
-    /// New partitions of the source that the destination refuses to create.
+    /// New source partitions whose creation the destination rejects.
     pub refused: Option<RefusedPartitions>,
-    /// By partition: the state epoch at which the topic failed for good.
+    /// By partition: the state epoch at which the topic failed permanently.
     pub failed_at: Vec<i32>,
 }
 
 impl TopicEntry {
-    /// True if an operator has recovered the partition after the topic failed for good.
+    /// True if an operator has recovered the partition after the topic failed permanently.
     pub fn is_recovered(&self, partition: i32, value: &PartitionValue) -> bool {
         let index = usize::try_from(partition).ok();
         let failed_at = index.and_then(|index| self.failed_at.get(index));
@@ -114,7 +117,7 @@ pub enum TopicGate {
 pub struct Hold {
     /// The destination topic's `max.message.bytes`.
     pub max_message_bytes: usize,
-    /// How long the source keeps the deletions of a compacted topic (`delete.retention.ms`); `None`
-    /// if it is not compacted.
+    /// How long the source keeps the tombstones of a compacted topic (`delete.retention.ms`);
+    /// `None` if it is not compacted.
     pub tombstones_kept: Option<Duration>,
 }

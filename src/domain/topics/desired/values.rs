@@ -1,4 +1,5 @@
-//! The configs of a topic as values, and which of them truemirror copies. Must not read configs.
+//! Types and helpers for topic configs, and the rules for which configs truemirror syncs from the
+//! source to the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(super) const TIMESTAMP_LIMITS: [&str; 3] = [
 
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
-/// True for a config that truemirror copies, unless it holds the config.
+/// True for a config that truemirror syncs, unless it overrides that config while mirroring.
 pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
     !never_copied(key) && !TIMESTAMP_LIMITS.contains(&key) && !config_exclude(key)
 }
@@ -40,7 +41,7 @@ pub fn never_copied(key: &str) -> bool {
         || key.starts_with("remote.")
         // Replica lists of the source's brokers.
         || key.ends_with(".replication.throttled.replicas")
-        // Kafka 4.0 removed this config and refuses it. truemirror mirrors only format 2.
+        // Kafka 4.0 removed this config and rejects it. truemirror mirrors only format 2.
         || key == "message.format.version"
 }
 
@@ -66,8 +67,9 @@ pub fn timestamp_limits(effective: &Values) -> Values {
         .collect()
 }
 
-/// How long a compacted topic with these values keeps its deletions (`delete.retention.ms`). A
-/// reader that needs longer for the log can miss deletions. `None` if the topic is not compacted.
+/// How long a compacted topic with these values keeps its tombstones (`delete.retention.ms`). A
+/// consumer that takes longer to read the log can miss deletions. `None` if the topic is not
+/// compacted.
 pub fn tombstones_kept(effective: &Values) -> Option<Duration> {
     let policy = effective.get("cleanup.policy")?;
     let kept = effective.get("delete.retention.ms")?.parse().ok()?;
