@@ -1,5 +1,5 @@
-//! The random choices of a simulation. They come from the seeded generator that the processes use
-//! too.
+//! Helpers for the random choices of a simulation. They use the same seeded generator as the
+//! simulated truemirror processes, so a seed repeats exactly.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub(crate) fn below(end: usize) -> usize {
     usize::try_from(random::<u32>()).unwrap() % end
 }
 
-/// Both ends are possible.
+/// Both ends are inclusive.
 pub(crate) fn offset_between(first: i64, last: i64) -> i64 {
     first + i64::from(random::<u32>()) % (last - first + 1)
 }

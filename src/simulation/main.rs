@@ -1,4 +1,10 @@
-//! Seeded simulations of the real code against Kafka in memory. Must not be part of the program.
+//! Deterministic, seeded simulations that run truemirror's real code against an in-memory Kafka.
+//! This crate contains only tests.
+//!
+//! - `schedules`: one mirror's data path under random faults.
+//! - `journey`: end-to-end failovers and failbacks with applications and an operator.
+//! - `situations`: scripted scenarios that check what the commands do and print.
+//! - `directions`: a model checker for which cluster of a pair is active.
 
 #![cfg(test)]
 

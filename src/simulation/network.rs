@@ -1,5 +1,5 @@
-//! Paths between simulated hosts that can be cut. A task runs on the host of the task that has
-//! spawned it. Must not choose the cuts.
+//! The simulated network between hosts, in which a test can *cut* individual paths so that
+//! connections hang or are rejected. A task runs on the host of the task that spawned it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};

@@ -1,4 +1,4 @@
-//! Runs a simulation for many seeds, on all cores. Must not depend on a specific simulation.
+//! Runs any deterministic simulation for many seeds, on all cores, and reports the seeds that fail.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};

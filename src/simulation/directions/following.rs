@@ -1,11 +1,13 @@
-//! The same search with a follower, which asks either site at any moment. The answers and the
-//! follower are the real ones. The laws:
+//! Model-checks `truemirror follow`, which points a shared address at the active cluster of a pair.
+//! It extends the parent module's search over all orders of events with a *follower* that may poll
+//! either site at any moment. The sites' answers and the follower are the real code. The
+//! invariants:
 //!
 //! 1. A site names its own cluster only while that is writable and has no recorded fence.
 //! 2. The follower never returns to an older choice.
-//! 3. Once the daemons have nothing left to do, it is at the cluster of the operator's last
-//!    command, or reports a conflict.
-//! 4. Once the operator has resolved all conflicts, it is at that cluster.
+//! 3. Once the daemons have nothing left to do, it points at the cluster of the operator's last
+//!    switch or failover, or reports a conflict.
+//! 4. Once the operator has resolved all conflicts, it points at that cluster.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -50,7 +52,8 @@ struct Followed {
     has_lost_state_topic: bool,
     /// The cluster of each of the operator's choices, beginning with the follower's.
     choices: Vec<usize>,
-    /// Only the clocks order two commands of which neither knew the other, and these differ.
+    /// Two commands that did not know of each other are ordered only by the clocks, which are
+    /// skewed.
     has_misleading_clocks: bool,
 }
 
@@ -147,7 +150,7 @@ impl Followed {
         Some(Ok(next))
     }
 
-    /// The other search judges the laws of the pair.
+    /// The parent module's search checks the invariants of the pair.
     fn apply(&mut self, site: usize, event: Event) -> Option<()> {
         let before = self.world.clone();
         self.world = before.after(site, event)?.ok()?;
@@ -180,14 +183,15 @@ impl Followed {
         }
     }
 
-    /// Lets the faults end. `good` has the states that are known to end well.
+    /// Ends all faults, and checks the final state. `good` has the states that are known to end
+    /// well.
     fn check_end(mut self, good: &mut HashSet<u64>) -> Result<(), &'static str> {
         const MOST_EVENTS: usize = 60;
 
         self.world.budget = Budget::default();
         self.switching_to = None;
         for _ in 0..MOST_EVENTS {
-            // A broken law ends the search, so a state can count as good in advance.
+            // A violated invariant ends the search, so a state can count as good in advance.
             if !good.insert(self.key()) {
                 return Ok(());
             }
@@ -199,8 +203,8 @@ impl Followed {
         let outlook = self.poll(&[0, 1])?;
         let is_at_clients = self.cluster() == Some(self.world.clients);
 
-        // A command that was lost before any process read it has left no trace, and the pair goes
-        // on in its earlier direction. The follower must agree with the pair then.
+        // A command that was lost before any process read it has left no trace, and the pair
+        // continues in its earlier direction. The follower must then agree with the pair.
         let is_source = |cluster: usize| self.world.sites[1 - cluster].stored.is_copying();
         let is_with_pair = self.has_lost_state_topic && self.cluster().is_some_and(is_source);
         if outlook != Outlook::Conflict && !is_at_clients && !is_with_pair {
@@ -227,7 +231,7 @@ impl Followed {
     }
 }
 
-/// Returns the number of states, or a broken law with the shortest way to it.
+/// Returns the number of states, or a violated invariant with the shortest path to it.
 fn search(first: Followed) -> Result<usize, (&'static str, Way)> {
     let own_steps = [
         Step::Poll,
@@ -273,14 +277,14 @@ fn commands(commands: u8) -> Budget {
 }
 
 #[test]
-fn all_orders_of_commands_lead_the_follower_to_the_last_one() {
+fn all_orders_of_failovers_leave_the_shared_address_at_the_last_target() {
     // The third command takes minutes.
     let is_full = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
     assert_laws_hold(Followed::new(commands(if is_full { 3 } else { 2 })));
 }
 
 #[test]
-fn all_orders_with_a_wrong_clock_lead_the_follower_to_the_last_command() {
+fn all_orders_with_clock_skew_leave_the_shared_address_at_the_last_target() {
     for offsets in [[SKEW_MS, 0], [0, SKEW_MS]] {
         let mut first = Followed::new(commands(2));
         first.world.clock_offsets_ms = offsets;
@@ -289,7 +293,7 @@ fn all_orders_with_a_wrong_clock_lead_the_follower_to_the_last_command() {
 }
 
 #[test]
-fn all_orders_with_a_restart_and_an_aborted_switch_lead_the_follower_to_the_last_command() {
+fn all_orders_with_a_restart_and_aborted_switch_keep_the_shared_address_right() {
     assert_laws_hold(Followed {
         switches_to_abort: 1,
         ..Followed::new(Budget {
@@ -300,7 +304,7 @@ fn all_orders_with_a_restart_and_an_aborted_switch_lead_the_follower_to_the_last
 }
 
 #[test]
-fn all_orders_with_a_lost_state_topic_never_mislead_the_follower() {
+fn all_orders_with_a_lost_state_topic_keep_the_shared_address_right() {
     assert_laws_hold(Followed {
         state_topics_to_lose: 1,
         ..Followed::new(Budget {

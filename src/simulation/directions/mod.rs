@@ -1,13 +1,15 @@
-//! A search over all orders of the events in a small pair: one topic, two sites, and a few commands
-//! and faults. The planner and the decisions of the state topic are the real ones.
+//! A model checker for the direction of a pair of mirrors. It searches all orders of events for one
+//! topic, two sites, and a few *commands* (switches and failovers) and faults. The planner and the
+//! state topic's decisions are the real code.
 //!
-//! No step is ever forced. So a dead site, split sites and a late view are all orders in which some
-//! steps come late or never. The laws:
+//! No step is ever forced, so a dead site, a network partition and a stale view are all just orders
+//! in which some steps come late or never. The invariants:
 //!
-//! 1. Nothing is removed or fenced at the cluster of the last successful command.
+//! 1. Nothing is removed or fenced on the cluster that the last successful command made active.
 //! 2. A failover makes the topic writable, whatever its site has read.
-//! 3. Two mirrors never have the topic at once.
-//! 4. From each state the pair becomes ready, by itself or by the command that `status` prints.
+//! 3. The two mirrors never replicate the topic at the same time.
+//! 4. From every state the pair becomes ready, automatically or with the command that `status`
+//!    prints.
 
 mod following;
 mod old_version;
@@ -19,7 +21,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use self::world::{Budget, Event, World};
 
-/// The events that have led to a broken law.
+/// A violated invariant, and the events that led to it.
 #[derive(Debug)]
 struct Fault {
     law: &'static str,
@@ -32,8 +34,8 @@ fn key(world: &World) -> u64 {
     hasher.finish()
 }
 
-/// Lets the faults end, and checks that the pair becomes ready. `ready` has the states from which
-/// it is known to.
+/// Ends all faults, and checks that the pair becomes ready. `ready` has the states that are already
+/// known to get there.
 fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
     const MOST_EVENTS: usize = 60;
     world.budget = Budget::default();
@@ -65,8 +67,8 @@ fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Visits each state once, the nearest first. Returns the number of states, or the shortest way to
-/// a fault.
+/// Visits each state once, breadth first. Returns the number of states, or the shortest path to a
+/// violation.
 fn search(first: World) -> Result<usize, Fault> {
     let mut seen = HashSet::from([key(&first)]);
     let mut ready = HashSet::new();
@@ -114,7 +116,7 @@ fn two_commands() -> Budget {
 }
 
 #[test]
-fn all_orders_of_three_commands_and_a_restart_keep_the_laws() {
+fn all_orders_of_three_failovers_and_a_restart_keep_the_invariants() {
     let budget = Budget {
         commands: 3,
         restarts: 1,
@@ -124,7 +126,7 @@ fn all_orders_of_three_commands_and_a_restart_keep_the_laws() {
 }
 
 #[test]
-fn all_orders_with_a_stray_write_keep_the_laws() {
+fn all_orders_with_a_write_to_the_standby_keep_the_invariants() {
     let budget = Budget {
         stray_writes: 1,
         ..two_commands()
@@ -133,7 +135,7 @@ fn all_orders_with_a_stray_write_keep_the_laws() {
 }
 
 #[test]
-fn all_orders_with_a_release_by_hand_keep_the_laws() {
+fn all_orders_with_a_manual_failover_keep_the_invariants() {
     let budget = Budget {
         releases: 1,
         ..two_commands()
@@ -142,7 +144,7 @@ fn all_orders_with_a_release_by_hand_keep_the_laws() {
 }
 
 #[test]
-fn all_orders_with_a_topic_that_is_created_again_keep_the_laws() {
+fn all_orders_with_a_recreated_topic_keep_the_invariants() {
     let budget = Budget {
         new_topics: 1,
         ..two_commands()
@@ -151,7 +153,7 @@ fn all_orders_with_a_topic_that_is_created_again_keep_the_laws() {
 }
 
 #[test]
-fn all_orders_with_a_rebuilt_cluster_keep_the_laws() {
+fn all_orders_with_a_rebuilt_cluster_keep_the_invariants() {
     let budget = Budget {
         rebuilds: 1,
         ..two_commands()
@@ -160,7 +162,7 @@ fn all_orders_with_a_rebuilt_cluster_keep_the_laws() {
 }
 
 #[test]
-fn all_orders_with_one_old_site_and_its_upgrade_keep_the_laws() {
+fn all_orders_with_one_site_on_an_old_version_keep_the_invariants() {
     let budget = Budget {
         commands: 3,
         upgrades: 1,
@@ -172,7 +174,7 @@ fn all_orders_with_one_old_site_and_its_upgrade_keep_the_laws() {
 }
 
 #[test]
-fn the_search_finds_both_faults_of_the_old_rule() {
+fn the_search_finds_both_data_loss_bugs_of_version_0_3_0() {
     let stray_write = Budget {
         writes: 1,
         stray_writes: 1,

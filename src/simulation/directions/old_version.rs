@@ -1,15 +1,18 @@
-//! The rule by which version 0.3.0 takes turns, for one topic with numbered turns. It knows the
-//! records of topics, and no commands.
+//! Models how truemirror 0.3.0 decides which mirror of a pair replicates a topic, so that the model
+//! checker can test mixed versions. That version records no switches or failovers. It only compares
+//! the numbers of *turns*, the periods in which one mirror replicates the topic.
+//!
+//! `ours` and `theirs` are the topic's state records at this site and at the other one.
 
 use truemirror_domain::state_topic::values::{Claim, TopicValue};
 
-/// True unless the pair has the topic or claims it.
+/// True unless the reverse mirror is replicating the topic, or has claimed it.
 pub(super) fn is_free(theirs: Option<&TopicValue>) -> bool {
     theirs.is_none_or(|theirs| !theirs.is_unfinished() && theirs.claim.is_none())
 }
 
-/// True if the mirror takes its turn: the pair has stopped the topic last, or the destination lacks
-/// a new topic.
+/// True if the mirror starts a turn: the reverse mirror stopped the topic last, or the topic is new
+/// and missing on the destination.
 pub(super) fn takes_turn(
     ours: Option<&TopicValue>,
     theirs: Option<&TopicValue>,

@@ -1,4 +1,5 @@
-//! One site of the search: its cluster, its state topic, and the memory of its process.
+//! The state of one site in the model checker for a pair of mirrors: its cluster's log and ACLs,
+//! its state topic, and the memory of its truemirror process. The model has a single topic.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
@@ -115,7 +116,7 @@ impl Stored {
         shard
     }
 
-    /// Leaves out the facts that no decision of the pair reads, so that fewer states differ.
+    /// Leaves out the facts that the other site never uses, so that fewer states differ.
     pub(super) fn as_read_by_pair(&self) -> Self {
         let mut read = Self {
             is_chosen: false,
@@ -163,11 +164,11 @@ pub(super) struct Log {
     pub(super) records: Vec<u8>,
 }
 
-/// A turn between its claim and its settlement.
+/// An attempt to start mirroring the topic, between the claim and its confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Take {
     pub(super) is_by_operator: bool,
-    /// The process has read the state topic of the pair since the claim.
+    /// The process has read the other site's state topic since the claim.
     pub(super) has_read: bool,
 }
 
@@ -177,9 +178,9 @@ pub(super) struct Site {
     pub(super) stored: Stored,
     /// ACLs deny writes to the topic.
     pub(super) is_fenced: bool,
-    /// Somebody has removed the held configs.
+    /// Someone has removed truemirror's config overrides.
     pub(super) has_lost_configs: bool,
-    /// The other cluster was built anew, and the file of this site does not have its id yet.
+    /// The other cluster was rebuilt, and this site's configuration does not have its new ID yet.
     pub(super) is_halted: bool,
 
     /// The process has version 0.3.0.

@@ -1,5 +1,9 @@
-//! The events of the search, each as the daemon, an operator or an application does it. The mirror
-//! of a site copies into that site.
+//! The state transitions of the model checker for a pair of mirrors. Each event is one atomic step
+//! of a daemon, an operator or an application, and either gives a new state or violates an
+//! invariant.
+//!
+//! The mirror of a site replicates into that site. A *command* is a switch or failover, and a
+//! *turn* is a period in which one mirror replicates the topic.
 
 use std::sync::Arc;
 
@@ -120,7 +124,7 @@ pub(super) struct World {
     generation: u8,
 }
 
-/// The next state, or the law that the event breaks.
+/// The next state, or the invariant that the event violates.
 type Outcome = Result<World, &'static str>;
 
 /// `None` if the event is not possible now.
@@ -318,7 +322,7 @@ impl World {
         Some(())
     }
 
-    /// The record of a turn that the process may begin by its view.
+    /// The command record of a turn that the process may start, according to its view.
     fn due_turn(&self, site_index: usize, is_by_operator: bool) -> Option<Commands> {
         let site = &self.sites[site_index];
         if !site.is_old {
@@ -520,7 +524,7 @@ impl World {
         DONE
     }
 
-    /// The vetoes of the logs are left out, so the direction alone must keep the records.
+    /// The safety checks on the logs are left out, so the direction alone must protect the records.
     fn repair(&mut self, site_index: usize) -> Applied {
         require(self.sites[site_index].stored.is_copying())?;
         self.read_pair(site_index)?;
@@ -626,7 +630,7 @@ impl World {
         });
         let is_accepted = outcomes.iter().all(Result::is_ok);
 
-        // Version 0.3.0 refuses a topic that it has never had.
+        // Version 0.3.0 rejects a topic that it has never mirrored.
         require(is_accepted || !site.is_old)?;
         self.is_command_lost = site.is_old && site.stored == before;
         self.clients = site_index;
@@ -654,7 +658,7 @@ impl World {
             Direction::Conflict | Direction::Open => false,
         })?;
 
-        // The cause changes only the words, and one cause halves the states.
+        // The cause affects only messages, and using a single cause halves the number of states.
         self.move_clients(site_index, PromotionCause::Failover)
     }
 
@@ -691,7 +695,7 @@ impl World {
     /// An administrator deletes the topic at both clusters, and creates it for the applications.
     fn create_topic_again(&mut self, site_index: usize) -> Applied {
         let is_starting = |site: &Site| site.take.is_some_and(|take| take.is_by_operator);
-        // After `start` or a release by hand, the commands for the old topic and for new topics can
+        // After `start` or a manual release, the commands for the old topic and for new topics can
         // name different clusters.
         require(
             site_index == self.clients

@@ -1,4 +1,5 @@
-//! The deletions and truncations that `plan`, `start` and `recover` have shown to the operator.
+//! Parses which topic deletions and truncations `plan`, `start` and `recover` have announced to the
+//! operator. The end-to-end simulation then checks that exactly those happened.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

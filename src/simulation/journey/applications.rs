@@ -1,7 +1,9 @@
-//! The applications of the active cluster: plain and transactional producers, and consumer groups
-//! that remember every record that they have read. Each record has a number of its own as its
-//! value, and a tombstone as a header. Consumers have Kafka's default `auto.offset.reset=latest`.
-//! Must not know truemirror.
+//! The simulated applications on the active cluster: plain and transactional producers, and
+//! consumer groups that remember every record they have read, so that lost and skipped records are
+//! detected. They know nothing about truemirror.
+//!
+//! Each record has a unique number as its value, or in a header if it is a tombstone. Consumers use
+//! Kafka's default `auto.offset.reset=latest`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +46,7 @@ const TOPIC_CONFIGS: [&[(&str, &str)]; 7] = [
     &[("message.timestamp.type", "LogAppendTime")],
 ];
 
-/// A topic as its first owner has created it.
+/// A topic as the applications first created it.
 #[derive(Debug)]
 pub(super) struct Topic {
     /// All values in force.
@@ -62,7 +64,7 @@ struct Transaction {
 pub(super) struct Applications {
     cluster: Kafka,
     is_running: bool,
-    /// The log starts of the cluster when the applications came.
+    /// The cluster's log start offsets when the applications moved to it.
     first_starts: BTreeMap<TopicPartition, i64>,
     topics: BTreeMap<Arc<str>, Topic>,
     /// Partitions without new records until the next failover.
@@ -79,7 +81,7 @@ pub(super) struct Applications {
     last_commits: Commits,
     /// The second group is of the type `streams`.
     has_streams_group: bool,
-    /// The second group commits in transactions, so it always has an open commit.
+    /// The second group commits offsets in transactions, so it always has one pending.
     has_open_commit: bool,
 }
 
@@ -140,8 +142,8 @@ impl Applications {
         partitions.collect()
     }
 
-    /// Begins to follow the commits of the active cluster. The way back can overwrite them there
-    /// before a switch has ended.
+    /// Starts tracking the active cluster's consumer offsets here, because the reverse mirror can
+    /// overwrite them on the cluster before a switch has ended.
     pub(super) fn follow_commits(&mut self) {
         self.last_commits = commits(&self.cluster);
     }
@@ -301,7 +303,7 @@ impl Applications {
 
         let partition = one_of(&self.partitions());
         if self.is_fenced(&partition) {
-            // A refused producer aborts its transaction, and its commit of offsets with it.
+            // A denied producer aborts its transaction, including its offset commit.
             self.cluster.state().group(GROUPS[1]).unstable.clear();
             for producer in TRANSACTIONAL {
                 self.end_transaction(producer, false);
@@ -318,7 +320,7 @@ impl Applications {
         self.write_batch(&partition, None, None);
     }
 
-    /// Writes a batch behind offsets that the cleaner has emptied. Without compaction, partition 0
+    /// Writes a batch after offsets that the cleaner has emptied. Without compaction, partition 0
     /// gets a whole transaction.
     pub(super) fn write_with_hole(&mut self, partition: &TopicPartition, time: i64) {
         if self.topics[&partition.topic].configs["cleanup.policy"].contains("compact") {
@@ -450,8 +452,8 @@ impl Applications {
         }
     }
 
-    /// The offset at which a group goes on; without a valid commit, the end of the log. No unread
-    /// record may lie below a commit.
+    /// The offset at which a group resumes; without a valid committed offset, the end of the log.
+    /// Fails if an unread record is below the committed offset.
     fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
         let name = GROUPS[group];
         let mut state = self.cluster.state();
@@ -537,7 +539,7 @@ impl Applications {
         );
     }
 
-    /// Returns the new commit.
+    /// Returns the new committed offset.
     fn read_some(&mut self, group: usize, partition: &TopicPartition) -> i64 {
         let from = self.position(group, partition);
         let stable = log(&mut self.cluster.state(), partition)
@@ -580,8 +582,8 @@ impl Applications {
     }
 
     fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
-        // Nothing promises a commit behind the write fence: a switch may have copied its last
-        // commits.
+        // An offset committed after the write fence is not guaranteed to survive: a switch may
+        // already have synced the final offsets.
         if self.is_fenced(partition) {
             return;
         }

@@ -1,5 +1,6 @@
-//! Elections and single brokers that go down, in clusters with several brokers. Half of the
-//! takeovers meet such a fault. Must not lose a record, nor stop the last broker.
+//! Injects leader elections and single broker outages into simulated clusters with several brokers.
+//! About half of the takeovers (in which truemirror briefly joins a cluster as a broker) are hit by
+//! such a fault. The faults never lose a record or stop the last broker.
 
 use std::time::Duration;
 

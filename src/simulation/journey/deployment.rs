@@ -1,5 +1,6 @@
-//! The truemirror processes of one mirror, and the operator's commands for them. Must not know the
-//! runbook.
+//! Runs the real truemirror processes of one mirror inside the end-to-end simulation. It generates
+//! their configuration, starts and kills them, and runs CLI commands against them. `runbook`
+//! decides what the operator does.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ const GROUP_KEYS: [&str; 4] = [
     r#"max_wait = "5s""#,
 ];
 
-/// The keys of a mirror that an operator changes on the way.
+/// The settings of a mirror that the operator changes during a simulation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
     pub(super) include: &'static str,
@@ -51,7 +52,7 @@ pub(super) struct Settings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
     Full,
-    /// Some paths are cut.
+    /// Some network paths are down.
     Partial,
     None,
 }
@@ -88,16 +89,16 @@ pub(super) struct Deployment {
     pub(super) source: Kafka,
     pub(super) destination: Kafka,
     settings: Settings,
-    /// A supervisor starts the processes again and again.
+    /// A supervisor restarts the processes whenever they die.
     pub(super) is_installed: bool,
     /// The operator has stopped topics, and has not started all of them again.
     pub(super) has_stopped_topics: bool,
-    /// With a `method`, each stretch of offsets without records counts as slow.
+    /// With a `method`, every range of offsets without records counts as slow.
     pub(super) fill_method: Option<&'static str>,
     /// Further lines of `[[mirror]]`.
     pub(super) keys: String,
     pub(super) keep_deleted: Option<Duration>,
-    /// The cluster that the single file of a pair calls the source.
+    /// The cluster that the pair's shared configuration file calls the source.
     pub(super) first_active: Option<String>,
     /// The value of `[mirror.groups]`.
     pub(super) groups: &'static str,
@@ -307,7 +308,8 @@ impl Deployment {
         }
     }
 
-    /// The verdicts of `status --json` if no process answers, and the command has the file.
+    /// The verdicts of `status --json` if no process responds, and the command has the
+    /// configuration file.
     pub(super) fn verdicts_without_process(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
         async move {

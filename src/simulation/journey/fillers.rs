@@ -1,6 +1,6 @@
-//! Compares the logs of a destination with its state topic after each change: no consumer of a
-//! MIRRORING or STOPPED partition sees a filler. Reads the cluster directly, not through
-//! truemirror.
+//! Checks after each change to a simulated cluster that no consumer of a MIRRORING or STOPPED
+//! partition can see a *filler*, a placeholder record with which truemirror fills an empty offset.
+//! It reads the logs and the state topic directly, not through truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +31,7 @@ struct Watch {
     was_mirroring: BTreeSet<MirrorPartition>,
 }
 
-/// Checks a cluster, without end.
+/// Checks a cluster forever.
 pub(super) async fn watch(cluster: &Kafka) {
     let mut watch = Watch::default();
     loop {

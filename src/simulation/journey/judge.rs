@@ -1,5 +1,7 @@
-//! Compares the statements of the commands with the truth, and objects to each false one. Must not
-//! change a cluster, nor know the runbook.
+//! Checks in the end-to-end simulation that the CLI tells the truth. It runs `status`, `switch` and
+//! `stop`, and compares what they say about data loss, readiness and remedies with the actual state
+//! of the simulated clusters. Each false statement is recorded as an *objection*, which fails the
+//! test at its end.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,15 +23,15 @@ use crate::kafka::APPLICATIONS;
 /// The commands round their seconds.
 const ROUNDING: Duration = Duration::from_millis(100);
 
-/// The time in which each process reads a new record of the state topics.
+/// The time it takes every process to read a new record in the state topics.
 const SPREADING: Duration = Duration::from_secs(3);
 
-/// Judges the statements about one mirror.
+/// Checks the statements about one mirror.
 pub(super) struct Judge<'w> {
     pub(super) world: &'w World,
     pub(super) mirror: &'w RefCell<Deployment>,
     pub(super) duty: Duty,
-    /// The step of the operator, for the objections.
+    /// The operator's current step, for the objections.
     pub(super) step: &'static str,
 }
 
@@ -47,12 +49,12 @@ pub(super) struct Readiness {
 }
 
 impl Judge<'_> {
-    /// Runs `status` and both dry runs, and judges all that they say.
+    /// Runs `status` and both dry runs, and checks everything they say.
     pub(super) async fn hear(&self) -> Readiness {
         self.hear_before("switch --all").await
     }
 
-    /// The same in front of a switch with these words.
+    /// The same before a switch with these arguments.
     pub(super) async fn hear_before(&self, switch: &str) -> Readiness {
         let mut readiness = Readiness {
             said_by: Vec::new(),
@@ -123,8 +125,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Tries each remedy as a dry run. A finding can be gone by the time of its remedy, so only a
-    /// remedy that is refused, printed again and refused again is false.
+    /// Tries each remedy as a dry run. A finding may be gone by then, so a remedy is wrong only if
+    /// it is rejected, printed again and rejected again.
     async fn try_remedies(&self, remedies: BTreeSet<Remedy>) {
         let refused = self.refusals(remedies).await;
         if refused.is_empty() {
@@ -186,7 +188,7 @@ impl Judge<'_> {
             _ => {}
         }
 
-        // The stop speaks of the copy as it has left it.
+        // The stop's report describes the copy as it was at the end of the stop.
         let after = self.snapshot();
         let at_start = before.records.with_copy_of(&after);
         let truth = self.loss_between(&at_start, &after);
@@ -271,7 +273,8 @@ impl Judge<'_> {
     }
 
     /// A mirror without a pair cannot know that the clients of its stopped topics have returned to
-    /// its source. Until the operator starts them, it speaks only of the topics that it names.
+    /// its source. Until the operator starts them, its statements cover only the topics that it
+    /// lists.
     fn leave_out_stopped(&self, truth: &mut TrueLoss, is_named: impl Fn(&str) -> bool) {
         let mirror = self.mirror.borrow();
         if mirror.has_stopped_topics && !mirror.settings().has_pair {

@@ -1,5 +1,5 @@
-//! A simulation of whole journeys: failovers and ways back, again and again, with applications that
-//! remember what they wrote and read.
+//! End-to-end simulations, called *journeys*: repeated failovers and failbacks, with applications
+//! that remember what they wrote and read.
 //!
 //! The processes and the operator's commands are the real ones. Two or three Kafka clusters, the
 //! network and the clocks are in memory. The clock stands still while there is work, so a journey
@@ -13,16 +13,16 @@
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
 //! | `runbook/lost_work` | a disaster under applications that read one topic and write another |
-//! | `runbook/life` | a pair whose topics, groups, rights and clusters change, and whose sites die or are split |
+//! | `runbook/life` | a pair whose topics, groups, permissions and clusters change, and whose sites die or are split |
 //! | `runbook/churn` | a pair whose topics are deleted, recreated and excluded at any moment |
-//! | `runbook/outages` | a planned stop during which the source is away for some seconds |
+//! | `runbook/outages` | a planned stop during which the source is down for some seconds |
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
 //! | `pipeline` | applications that read one topic, write another, and purge their input |
 //! | `promises` | the comparison of a source and its copy |
-//! | `judge` | the comparison of the commands' statements with the truth |
-//! | `statements` | the reading of these statements |
+//! | `judge` | checks that what the commands print is true |
+//! | `statements` | parses what the commands print |
 //! | `true_loss` | the records that a copy lacks while a command runs |
 //! | `fillers` | the check that no consumer sees a filler |
 //! | `announcements` | the deletions and truncations that `plan` and dry runs show |
@@ -130,7 +130,7 @@ async fn lose_source_of_pipeline(story: Story) -> Ways {
     Ways::new()
 }
 
-/// Runs a journey. Returns its story, and the ways of its fills or the broken promises.
+/// Runs a journey. Returns its event log, and either the fill techniques it used or its failures.
 fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     let story = Story::default();
     let travelling = Box::pin(async {
@@ -178,8 +178,8 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     (story.since(0), Err(faults.join(" | ")))
 }
 
-/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number. Unless they are fewer,
-/// they must take all of the `required` ways.
+/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` gives another number. Unless that is lower,
+/// they must use all of the `required` fill techniques.
 fn assert_all_pass(kind: Kind, count: u64, required: &[(Phase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(Ways::new());
@@ -219,7 +219,7 @@ fn assert_all_pass(kind: Kind, count: u64, required: &[(Phase, Fill)]) {
 }
 
 #[test]
-fn failovers_and_ways_back_lose_nothing() {
+fn repeated_failovers_and_failbacks_lose_nothing() {
     assert_all_pass(Kind::WaysBack, 100, &[]);
 }
 
@@ -229,32 +229,32 @@ fn switches_of_a_pair_lose_nothing() {
 }
 
 #[test]
-fn a_prefix_and_a_late_start_keep_the_offsets() {
+fn a_topic_prefix_and_a_late_start_preserve_offsets() {
     assert_all_pass(Kind::OneWay, 24, &[]);
 }
 
 #[test]
-fn a_disaster_skips_no_work_in_the_topics_that_are_not_named() {
+fn a_failover_skips_no_pipeline_work_except_in_reported_topics() {
     assert_all_pass(Kind::LostWork, 40, &[]);
 }
 
 #[test]
-fn three_hosts_with_cut_paths_are_as_good_as_the_best() {
+fn mirroring_continues_if_one_of_three_hosts_has_a_working_network() {
     assert_all_pass(Kind::CutPaths, 16, &[]);
 }
 
 #[test]
-fn the_life_of_a_pair_needs_only_the_printed_remedies() {
+fn a_pair_recovers_from_random_changes_with_only_the_printed_remedies() {
     assert_all_pass(Kind::Life, 40, &[]);
 }
 
 #[test]
-fn no_record_of_a_deleted_topic_disappears_before_its_time() {
+fn records_of_a_deleted_topic_are_kept_for_the_configured_time() {
     assert_all_pass(Kind::Churn, 24, &[]);
 }
 
 #[test]
-fn old_sources_are_copied_in_every_way_and_show_no_filler() {
+fn holes_and_gaps_are_mirrored_with_every_fill_method_without_visible_fillers() {
     let ways = [
         (Phase::FirstCopy, Fill::Jump),
         (Phase::FirstCopy, Fill::ServedHole),

@@ -1,6 +1,7 @@
-//! An application with two stages. Each stage reads one topic, writes each record to the next topic,
-//! commits, and purges its input now and then. Another producer holds up the copies of these topics
-//! with open transactions. Must not know truemirror.
+//! A simulated stream processing application with two stages, used to check that a failover skips
+//! no work. Each stage reads one topic, writes each record to the next topic, commits its offsets,
+//! and occasionally purges its input. Another producer delays the mirroring of these topics with
+//! open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -186,8 +187,8 @@ impl Pipeline {
         });
     }
 
-    /// Each stage deletes the input that it has committed, by chance. `copy` must have these records
-    /// by then: a record that it never gets is a loss of its own kind.
+    /// Randomly makes a stage delete the input that it has committed. `copy` must already have
+    /// these records, because never mirroring them would be a different kind of loss.
     pub(super) fn purge(&self, copy: &Kafka) {
         let stage = one_of(&STAGES);
         let input = one_of(&partitions_of(stage.input));
@@ -201,8 +202,8 @@ impl Pipeline {
         }
     }
 
-    /// The orders that have reached the input of a stage at `copy`, that it will not read there, and
-    /// that its output there has never got.
+    /// The orders that have reached the input of a stage on `copy`, that it will not read there,
+    /// and that its output there never received.
     pub(super) fn skipped_work(&self, stage: Stage, copy: &Kafka) -> BTreeSet<i32> {
         let orders_below = |name: &TopicPartition, end: i64| -> Vec<i32> {
             let orders = self.orders.get(name).map(|orders| orders.range(..end));
@@ -216,7 +217,7 @@ impl Pipeline {
         let mut skipped = BTreeSet::new();
         for input in partitions_of(stage.input) {
             let start = log(&mut copy.state(), &input).start();
-            // A group without a commit has the warning to begin at the start.
+            // For a group without an offset, the operator is told to start at the beginning.
             let position = committed(copy, stage, &input).unwrap_or(start);
             assert!(
                 position >= start,
@@ -234,7 +235,7 @@ impl Pipeline {
         skipped
     }
 
-    /// True if each stage has a commit in each of its partitions at `cluster`.
+    /// True if each stage has a committed offset in each of its partitions on `cluster`.
     pub(super) fn has_all_commits(cluster: &Kafka) -> bool {
         STAGES.into_iter().all(|stage| {
             let inputs = partitions_of(stage.input);
@@ -249,7 +250,7 @@ fn committed(cluster: &Kafka, stage: Stage, input: &TopicPartition) -> Option<i6
     Some(state.group(stage.group).offsets.get(input)?.offset)
 }
 
-/// The offset behind the last record of a copy. The control record of a stop can follow.
+/// The offset after the last record of a copy. The control record of a stop may follow.
 fn end_of(copy: &Kafka, name: &TopicPartition) -> i64 {
     let mut state = copy.state();
     let Ok(stored) = state.partition(&name.topic, name.partition) else {

@@ -1,5 +1,6 @@
-//! The facts that must hold between a source and its copy. Reads the clusters directly, not through
-//! truemirror.
+//! The guarantees that the end-to-end simulation checks between a source cluster and its mirror
+//! (the *copy*): identical records at identical offsets, synced consumer offsets, and restored
+//! configs. It reads the simulated clusters directly, not through truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,7 +21,7 @@ pub(super) struct MirroredClusters<'a> {
 }
 
 impl MirroredClusters<'_> {
-    /// The needed records that the source has and the copy lacks.
+    /// The acknowledged, unexpired records that the source has and the copy is missing.
     pub(super) fn missing(&self) -> Numbers {
         let records = |cluster: &Kafka| -> Numbers {
             let mut state = cluster.state();
@@ -41,7 +42,7 @@ impl MirroredClusters<'_> {
         logs.map(|(name, log)| (name, log.end)).collect()
     }
 
-    /// The decided offsets of each log of the source.
+    /// The range from the log start offset to the last stable offset of each source partition.
     pub(super) fn source_logs(&self) -> Vec<(TopicPartition, Range<i64>)> {
         let mut source = self.source.state();
         let logs = self
@@ -55,10 +56,10 @@ impl MirroredClusters<'_> {
         logs.collect()
     }
 
-    /// The topics in which a change of the source's `logs` can have ended a difference. A later
-    /// record of a key makes a record on one side a matter of compaction, and an aborted record
-    /// equals a control record of the copy. The middle of a chain follows the log start of its own
-    /// source late, so it can remove the records that differ.
+    /// The topics whose divergence may have disappeared since the source had these `logs`. A later
+    /// record of the same key makes an extra record look compacted away, and an aborted record
+    /// matches a control record in the copy. A cluster in the middle of a chain follows its own
+    /// source's log start offset with a delay, so it can remove the records that differ.
     pub(super) fn may_have_converged(
         &self,
         logs: &[(TopicPartition, Range<i64>)],
@@ -82,9 +83,9 @@ impl MirroredClusters<'_> {
         topics
     }
 
-    /// True if the source has offsets that its stopped copy did not get, with or without records.
-    /// If the copy does not end with a record, its last offset may be the control record of the
-    /// stop.
+    /// True if the source has offsets, with or without records, that its stopped copy did not
+    /// receive. If the copy does not end with a record, its last offset may be the stop's control
+    /// record.
     pub(super) fn lacks_offsets(&self) -> bool {
         let ends = self.source_ends();
         let mut copy = self.copy.state();
@@ -225,7 +226,7 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// Each offset that a group has at the source has arrived.
+    /// Every consumer offset on the source has been synced.
     pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
         self.has_commits(&commits(&self.source))
     }
@@ -251,9 +252,9 @@ impl MirroredClusters<'_> {
                 continue;
             }
 
-            // Two unrelated logs count as equal if the source's cleaner has removed all their
-            // common offsets. A first copy lowers no commit of another client, and the group passes
-            // no record of the source.
+            // Two unrelated logs count as identical if the source's cleaner has removed all their
+            // common offsets. An initial copy never lowers an offset that a client committed, and
+            // the group skips no source record.
             let configs = &self.applications.topics()[&partition.topic].configs;
             let stored = source.partition(&partition.topic, partition.partition);
             let first = stored
@@ -272,8 +273,8 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// No group of the source would go to the end of a stopped copy and pass unread records. If the
-    /// operator `is_warned`, a group may lack all commits of a topic.
+    /// No group of the source would be reset to the end of a stopped copy and skip unread records.
+    /// If the operator `is_warned`, a group may have no offsets at all for a topic.
     pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
@@ -306,7 +307,7 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// Each topic of the copy has the configs of its first owner.
+    /// Each topic of the copy has the configs with which the applications first created it.
     pub(super) fn has_first_configs(&self) -> Result<(), String> {
         let copy = self.copy.state();
         let topics = self.applications.topics().iter();
@@ -361,7 +362,7 @@ fn compare_logs(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), Stri
     ))
 }
 
-/// An application that looks up the time of a record does not pass this record.
+/// Looking up a record's timestamp does not return an offset past that record.
 fn finds_times(copy: &Log) -> Result<(), String> {
     for record in copy.committed() {
         let Record {

@@ -1,5 +1,6 @@
-//! Reads what the commands say: losses, readiness, the result of a stop, and remedies. Must not
-//! judge it.
+//! Parses the output of truemirror's commands in the end-to-end simulation: the stated data loss,
+//! readiness, the result of a stop, and the suggested remedies. `judge` checks whether they are
+//! true.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,7 +168,8 @@ pub(super) struct Backlog<'t> {
     pub(super) end: i64,
 }
 
-/// From the refusal of a switch whose destination is missing the oldest records of a topic.
+/// Parsed from a switch that was rejected because the destination is missing a topic's oldest
+/// records.
 pub(super) fn backlogs(switch: &Outcome) -> Vec<Backlog<'_>> {
     if !switch
         .errors
@@ -223,8 +225,8 @@ pub(super) fn remedies_in_status(verdicts: &[Value]) -> BTreeSet<Remedy> {
         .collect()
 }
 
-/// The words of a refusal. A command that has reached no process, or no coordinator, is not
-/// refused.
+/// The message with which a command was rejected. Failing to reach a process or a coordinator does
+/// not count.
 pub(super) fn refusal(command: &Outcome) -> Option<String> {
     let passes = |code: ErrorCode| code.is_of_coordinator() || code == ErrorCode::REQUEST_TIMED_OUT;
     match &command.result {

@@ -1,4 +1,6 @@
-//! The events of a journey and the logs of its processes, as one text.
+//! The *story* of one end-to-end simulation: its events and the logs of all its processes, as one
+//! text. Checks search it for warnings, and it is printed when a single seed is run. It also
+//! collects the false statements of commands (*objections*).
 
 use std::fmt;
 use std::io::{self, Write};
@@ -29,7 +31,7 @@ impl Story {
         set_default(subscriber.finish())
     }
 
-    /// Records a false statement of a command. The journey goes on, and fails at its end.
+    /// Records a false statement of a command. The simulation continues, and fails at its end.
     pub(super) fn object(&self, objection: String) {
         tracing::error!(objection, "a statement is false");
         self.objections.lock().unwrap().push(objection);

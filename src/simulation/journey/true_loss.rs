@@ -1,5 +1,6 @@
-//! The records that a source has and its copy lacks, by their content. Reads the clusters directly,
-//! not through truemirror.
+//! Computes the actual data loss in the end-to-end simulation, by comparing the records of a source
+//! and its copy directly, not through truemirror. The loss that commands report is checked against
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +51,7 @@ pub(super) struct PlacedRecord {
 #[derive(Clone, Copy, Debug)]
 struct Storage {
     topic_id: TopicId,
-    /// No open transaction lies in front of the record.
+    /// No open transaction precedes the record.
     is_stable: bool,
 }
 
@@ -78,7 +79,7 @@ impl Snapshot {
         }
     }
 
-    /// The same source, beside the copy of a later moment.
+    /// The same source, combined with the copy at a later moment.
     pub(super) fn with_copy_of(self, later: &Self) -> Self {
         let copy = later.copy.clone();
         Self { copy, ..self }
@@ -125,9 +126,9 @@ fn records_of(cluster: &Kafka, prefix: &str) -> Records {
 /// its upper bound must cover `certain`, and its lower bound must not exceed `possible`.
 #[derive(Debug)]
 pub(super) struct TrueLoss {
-    /// The records that the copy has lacked all the time.
+    /// The records that the copy was missing the whole time.
     pub(super) certain: Vec<PlacedRecord>,
-    /// The records that the copy has lacked at some moment.
+    /// The records that the copy was missing at some moment.
     possible: Vec<PlacedRecord>,
     /// The number of records that were written and removed again between the snapshots.
     fleeting: usize,

@@ -1,5 +1,6 @@
-//! The clusters of a journey with their mirrors and applications, and the events that happen to
-//! them at any moment. Must not know the runbook.
+//! The environment of an end-to-end simulation (*journey*): its clusters, mirrors and applications,
+//! and the random events that can hit them at any moment, such as kills, retention and compaction.
+//! `runbook` has the operator's actions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -21,17 +22,17 @@ use crate::kafka::{Cleaner, Configs, Kafka, State};
 /// Each cluster draws its number of brokers from these.
 const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
-/// The words of the story for the events that can make a command fail.
+/// Phrases in the event log (the *story*) that mark events which can make a command fail.
 const DISTURBANCES: [&str; 5] = [
     "a process is killed",
     "goes down",
     "other brokers lead",
     "a path is cut",
-    // A process notices a cut path some seconds later.
+    // A process notices a broken network path a few seconds later.
     "this process cannot reach",
 ];
 
-/// The events that may happen now, beside the work of the applications.
+/// The events that may happen now, besides the work of the applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Events {
     /// None, and the applications wait too.
@@ -241,7 +242,7 @@ impl World {
         })
     }
 
-    /// Lets events happen, without end.
+    /// Generates random events forever.
     pub(super) async fn go_on(&self) {
         loop {
             for mirror in self.mirrors.iter().chain(&self.neighbour) {
@@ -265,7 +266,7 @@ impl World {
         }
     }
 
-    /// Lets the cleaners work on the logs whose configs ask for it, without end.
+    /// Runs the cleaners forever on the logs whose configs call for it.
     pub(super) async fn clean_logs(&self) {
         loop {
             sleep(millis_below(3_000)).await;
@@ -499,9 +500,9 @@ impl World {
                 (end - 3).max(start),
             ]));
 
-            // A limit in docs/internals/design.md: a fetch does not show that a copied transaction
-            // has lost its commit marker behind the end of the copy. So the records of this
-            // transaction go too.
+            // A known limit (docs/internals/design.md): a fetch does not show that a mirrored
+            // transaction has lost its commit marker after the end of the copy. So the records of
+            // this transaction are removed too.
             while copied_end <= stored.log.end()
                 && let Some(offset) = first_undone(&before, &stored.log)
             {

@@ -1,5 +1,5 @@
-//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic, and those
-//! that hide a topic. Nobody is a super user.
+//! The ACL requests and the authorizer of the in-memory Kafka cluster. It enforces only the ACLs
+//! that deny Write on a topic, and those that hide a topic. Nobody is a superuser.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;

@@ -1,5 +1,6 @@
-//! The brokers of a cluster: their ports and connections, their deaths, slow followers and the
-//! faults of requests. Must not know the content of a request.
+//! The brokers of the in-memory Kafka cluster: their ports and connections, and the injected
+//! faults, such as broker failures, slow followers and lost requests. Other files handle the
+//! content of requests.
 
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ pub(crate) struct Faults {
     pub(crate) empty_fetches: usize,
     /// Followers take seconds to catch up.
     pub(crate) slow_followers: usize,
-    /// A batch is refused for lack of a right.
+    /// A batch is denied for lack of a permission.
     pub(crate) denied_batches: usize,
     /// Control records are written, and the connection is closed seconds later without a response.
     pub(crate) unconfirmed_markers: usize,
@@ -69,7 +70,7 @@ impl State {
         self.settle_partitions();
     }
 
-    /// All brokers go on, and catch up at once.
+    /// All brokers resume, and catch up immediately.
     pub(crate) fn start_brokers(&mut self) {
         self.frozen = None;
         for is_up in self.brokers.values() {

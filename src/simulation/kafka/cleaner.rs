@@ -1,4 +1,5 @@
-//! The broker's log cleaner and its settings. Only the clusters of old sources have one.
+//! The log cleaner of the in-memory Kafka cluster, and its settings. Only the simulations that test
+//! how truemirror fills empty offsets add one.
 
 use truemirror_domain::types::TopicPartition;
 
@@ -75,8 +76,8 @@ impl State {
             && is_zero("min.cleanable.dirty.ratio")
     }
 
-    /// True if a pass over any part of this log is possible by chance. Records without a key never
-    /// go by chance: a copy cannot wait for it.
+    /// True if a random cleaner pass over any part of this log is allowed. Records without a key
+    /// are never removed at random, because mirroring cannot wait for that.
     pub(crate) fn may_compact(&mut self, topic: &str, index: i32) -> bool {
         match self.cleaner {
             None => true,

@@ -1,5 +1,8 @@
-//! The controller: elections, reassignments, and the broker that registers for a takeover, the
-//! guest. Must not change a log.
+//! The controller of the in-memory Kafka cluster: leader elections, reassignments and broker
+//! registration.
+//!
+//! The *guest* is truemirror itself, which briefly registers as a broker to truncate a log or skip
+//! offsets (a takeover).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The broker defaults of topic configs, and what DescribeConfigs reveals about them.
+//! The broker defaults for topic configs in the in-memory Kafka cluster, and what DescribeConfigs
+//! reveals about them.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! A real broker as a follower of the guest: it truncates, jumps and appends as Kafka's
-//! `AbstractFetcherThread` does. Must not elect a leader.
+//! How a broker of the in-memory Kafka cluster follows the *guest*, that is, truemirror while it
+//! briefly acts as a partition's leader (a takeover). The follower truncates, skips offsets and
+//! appends as Kafka's `AbstractFetcherThread` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,7 +153,7 @@ impl State {
         self.changes += 1;
     }
 
-    /// A real follower takes nearly anything in silence, and is damaged then. This one checks.
+    /// A real follower silently accepts nearly anything, and is then corrupt. This one checks.
     fn append_as_follower(
         &mut self,
         broker: i32,

@@ -1,4 +1,5 @@
-//! The groups of the cluster: committed offsets, and static members of the classic protocol.
+//! The group coordinator of the in-memory Kafka cluster: committed offsets, and static members of
+//! the classic protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub(crate) struct Commit {
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub(crate) offsets: BTreeMap<TopicPartition, Commit>,
-    /// Partitions with a commit in an open transaction.
+    /// Partitions with an offset commit in an open transaction.
     pub(crate) unstable: BTreeSet<TopicPartition>,
     /// The group is of the type `streams` (KIP-1071).
     pub(crate) is_streams: bool,
@@ -146,7 +147,7 @@ impl Group {
         Ok(id)
     }
 
-    /// The response to a member that has joined behind `generation`; `None` while it must wait.
+    /// The response to a member that joined after `generation`; `None` while it must wait.
     fn joined(
         &mut self,
         request: &JoinGroupRequest,

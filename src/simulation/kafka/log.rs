@@ -1,5 +1,5 @@
-//! The log of one partition as a broker keeps it: offsets, leader epochs, producers, transactions,
-//! retention and compaction. Must not know requests.
+//! The log of one partition in the in-memory Kafka cluster, modeled on a real broker's: offsets,
+//! leader epochs, producer state, transactions, retention and compaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -58,7 +58,7 @@ pub(crate) struct Log {
     pub(crate) uploaded_end: i64,
     /// The first batch of the active segment.
     active: Option<BatchHeader>,
-    /// The first offsets of the segments behind the first segment.
+    /// The base offsets of all segments after the first.
     rolls: BTreeSet<i64>,
     /// The batches of the first segment that lie below the start.
     trimmed: Vec<BatchHeader>,
@@ -151,7 +151,7 @@ impl Log {
         Some((floor, self.epochs[higher].1))
     }
 
-    /// Whole batches with these offsets, at least one, and the offset behind them.
+    /// Whole batches with these offsets, at least one, and the offset after them.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
         let mut bytes = BytesMut::new();
         let mut end = offsets.start;
@@ -205,7 +205,7 @@ impl Log {
             .count()
     }
 
-    /// The committed records, also behind an open transaction of another producer.
+    /// The committed records, including those after another producer's open transaction.
     pub(crate) fn committed(&self) -> Vec<Record> {
         let batches = self.batches.iter();
         let committed = batches.filter(|batch| self.is_committed(&batch.header));
@@ -222,8 +222,7 @@ impl Log {
         keyless.map(|record| record.offset)
     }
 
-    /// Checks the sequence of a batch. Returns the header from the log if the batch is a
-    /// repetition.
+    /// Checks the sequence of a batch. Returns the header from the log if the batch is a duplicate.
     pub(crate) fn check(&self, sent: &BatchHeader) -> Result<Option<BatchHeader>, ErrorCode> {
         let Some(producer) = self.producers.get(&sent.producer_id) else {
             return Ok(None);
@@ -452,7 +451,7 @@ impl Log {
         producer.window.push(header);
     }
 
-    /// Removes each batch that ends behind `end`. As in Kafka, a log whose local part begins behind
+    /// Removes each batch that ends after `end`. As in Kafka, a log whose local part begins after
     /// `end` becomes empty.
     pub(crate) fn truncate(&mut self, end: i64) {
         if end >= self.end {
@@ -607,7 +606,7 @@ fn with_records(header: &BatchHeader, records: &[Record]) -> RawBatch {
     only_batch(encode_batch(records, header.base_offset, &options).unwrap())
 }
 
-/// Sequences begin anew behind the largest number.
+/// Sequence numbers wrap around to 0 after the largest one.
 fn add_to_sequence(sequence: i32, count: i32) -> i32 {
     sequence.wrapping_add(count) & i32::MAX
 }

@@ -1,5 +1,8 @@
-//! A Kafka cluster in memory: a controller and one or more brokers, which speak Kafka's protocol on
-//! simulated ports. Must not know its clients.
+//! An in-memory Kafka cluster for the simulations: a controller and one or more brokers, which
+//! speak Kafka's protocol on simulated ports. Tests change its `State` directly to inject faults.
+//!
+//! The *guest* is truemirror itself, while it briefly registers as a broker to truncate a log or
+//! skip offsets.
 
 mod acls;
 mod brokers;
@@ -57,10 +60,10 @@ pub(crate) enum Destruction {
     Truncated,
 }
 
-/// How a log has passed offsets that have no record at the source.
+/// How a log was advanced past offsets that have no record on the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fill {
-    /// The log has begun anew at the guest's start.
+    /// The log was restarted at the guest's log start offset.
     Jump,
     /// The guest has served batches with a hole.
     ServedHole,
@@ -90,14 +93,15 @@ pub(crate) struct State {
     guest: Option<Guest>,
     /// The broker's clock is behind that of the processes by so much.
     pub(crate) clock_behind_ms: i64,
-    /// All nodes take connections and answer nothing.
+    /// All nodes accept connections, but never respond.
     pub(crate) is_silent: bool,
     pub(crate) faults: Faults,
     /// Whether each broker is up.
     brokers: BTreeMap<i32, watch::Sender<bool>>,
     /// The broker that coordinates all groups.
     coordinator: i32,
-    /// A broker that accepts connections and reads no request. It handles them all when it goes on.
+    /// A broker that accepts connections but reads no requests. It handles them all when it
+    /// resumes.
     pub(crate) frozen: Option<i32>,
     /// The percentage of fetches that get a single batch, which leaves a backlog.
     pub(crate) short_fetches: usize,
@@ -111,16 +115,16 @@ pub(crate) struct State {
     pub(crate) acls: BTreeSet<AclRule>,
     /// The applications use this cluster, so no mirror may append to their topics.
     pub(crate) has_applications: bool,
-    /// A topic that has got such an append.
+    /// A topic that has received such an append.
     pub(crate) copied_into_use: Option<Arc<str>>,
-    /// Control records were appended behind offsets that the followers did not have yet.
+    /// Control records were appended after offsets that the followers did not have yet.
     pub(crate) has_overlapped: bool,
     /// Counts the requests that have changed something.
     pub(crate) changes: u64,
     /// Topics that have lost records through a request.
     pub(crate) destroyed: BTreeSet<(Arc<str>, Destruction)>,
     pub(crate) cleaner: Option<Cleaner>,
-    /// Of the applications' topics.
+    /// The fill techniques used in the applications' topics.
     pub(crate) fills: BTreeSet<Fill>,
 }
 
@@ -215,7 +219,7 @@ impl Kafka {
         self.bootstrap_servers().iter().map(port).collect()
     }
 
-    /// False while the cluster is killed or silent.
+    /// False while the cluster is killed or unresponsive.
     pub(crate) fn answers(&self) -> bool {
         !self.state().is_silent && !self.0.running.lock().unwrap().is_empty()
     }

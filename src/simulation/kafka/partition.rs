@@ -1,8 +1,8 @@
-//! The replicas and the leader of a partition, by the rules of Kafka's controller. Must not know
-//! requests.
+//! The replicas, ISR and leader of a partition in the in-memory Kafka cluster, following the rules
+//! of Kafka's controller.
 //!
-//! Real followers have the log of their leader, so a partition keeps one log. While the guest
-//! leads, each follower has its own.
+//! Ordinary (*real*) brokers always have their leader's log, so a partition keeps only one. While
+//! truemirror briefly leads it as a *guest* broker, each follower has its own.
 
 use std::collections::BTreeMap;
 

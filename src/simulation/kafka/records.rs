@@ -1,4 +1,5 @@
-//! The requests that read and change the logs of the cluster.
+//! How the in-memory Kafka cluster handles the requests that read and change logs: Produce, Fetch,
+//! ListOffsets, DeleteRecords, WriteTxnMarkers and others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,8 @@ use super::log::{Log, only_batch, records};
 use super::{Fill, Kafka, State, TRUEMIRROR};
 use crate::chance::chance;
 
-/// No journey fills so many offsets with records. A process that tries it would keep the test busy
-/// for hours.
+/// No simulation needs to fill this many offsets with records. A process that tried would keep the
+/// test busy for hours.
 const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {

@@ -1,4 +1,5 @@
-//! The topics of the cluster with their configs, and the requests that show and change them.
+//! The topics of the in-memory Kafka cluster and their configs, with the Metadata and admin
+//! requests that describe and change them.
 
 use std::sync::Arc;
 

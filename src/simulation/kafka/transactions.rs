@@ -1,5 +1,5 @@
-//! The transaction coordinator of the cluster. It knows a transaction from its first record to
-//! its first marker, and every broker responds for it.
+//! The transaction coordinator of the in-memory Kafka cluster. It derives open transactions from
+//! the logs, from their first record to their first marker, and every broker can respond for it.
 
 use std::collections::BTreeMap;
 

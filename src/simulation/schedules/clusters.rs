@@ -1,5 +1,6 @@
-//! The clusters of a schedule: two brokers and the topic `t`, with up to three partitions. The
-//! faults of a log hit partition 0. Must not choose an event.
+//! The source and destination clusters for the fault simulations of one mirror (*schedules*). Each
+//! has two brokers and the topic `t` with up to three partitions. Log faults hit partition 0; the
+//! other partitions are its *neighbours*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl Kafka {
         self.state().topics["t"].id
     }
 
-    /// All brokers die, and none comes back by itself.
+    /// All brokers fail, and none comes back automatically.
     pub(super) fn die(&self) {
         self.change(|state| BROKERS.map(|id| state.stop_broker(id)));
     }
@@ -127,8 +128,8 @@ impl Log {
     }
 }
 
-/// A network in which a dead broker has no address. So no refusal tells a stop that the source is
-/// dead; journeys have that case.
+/// A network in which a dead broker has no address. A stop therefore never learns from a rejected
+/// connection that the source is down; the end-to-end journeys cover that case.
 #[derive(Debug)]
 pub(super) struct Network;
 

@@ -1,5 +1,6 @@
-//! Schedules in which each gap counts as slow, so it is filled like a prefix. Must not check the
-//! results.
+//! Fault simulations in which source records expire before they are mirrored, leaving a *gap*. Here
+//! every gap is filled like the offsets before a log's start (a *prefix*): with empty records that
+//! are then deleted. No consumer may see them, even if a leader election hits the fill.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use truemirror_domain::side::Side;
 use super::{World, warnings};
 use crate::seeds;
 
-/// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
+/// The default number of schedules; `TRUEMIRROR_SCHEDULES` overrides it.
 const SCHEDULES: u64 = 300;
 
 /// The longest wait for the start of a fill.
@@ -86,7 +87,7 @@ impl World {
 }
 
 #[test]
-fn a_gap_that_is_filled_like_a_prefix_leaves_no_empty_record() {
+fn filling_a_gap_leaves_no_empty_record_visible_despite_faults() {
     let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
     let is_ordinary = seeds.end - seeds.start >= SCHEDULES;
     let elections = AtomicU32::new(0);

@@ -1,11 +1,11 @@
-//! Mirrors against clusters in memory, over many random schedules: brokers die or freeze, leaders
-//! move, responses are lost, late or empty, retention runs, processes freeze, die and come back,
-//! two of them overlap, and an operator pauses, resumes and stops. The copy never differs from what
-//! consumers of the source see, and once nothing disturbs any more, the partition reaches what the
-//! operator wants.
+//! Runs a mirror against in-memory clusters through many random sequences of events, called
+//! *schedules*. Brokers fail or freeze, leaders move, responses are lost, late or empty, and
+//! retention runs. Processes freeze, die, restart and overlap, and an operator pauses, resumes and
+//! stops. The copy must never differ from what consumers of the source see, and once the faults
+//! end, the partition must reach the state that the operator wants.
 //!
-//! The mirror is the real one, with its client and its decisions; only brokers, the group and the
-//! state topic are models. Its clock stands still while there is work to do, so a schedule of
+//! The mirror is the real code, including its Kafka client; only the brokers, the group and the
+//! state topic are models. The clock stands still while there is work to do, so a schedule of
 //! minutes takes milliseconds.
 //!
 //! This file has the events, `schedule`, `gaps` and `overlap` their order, and `promises` the
@@ -131,7 +131,7 @@ impl World {
         self.rng.random_range(0..100) < percent
     }
 
-    /// Less than `most` milliseconds pass.
+    /// Lets a random time of less than `most` milliseconds pass.
     async fn pause(&mut self, most: u64) {
         sleep(Duration::from_millis(self.rng.random_range(0..most))).await;
     }
@@ -311,7 +311,7 @@ impl World {
         self.states.is_slow.store(is_slow, Ordering::Relaxed);
     }
 
-    /// The destination refuses batches for a while, so the partition fails and is tried again.
+    /// The destination denies batches for a while, so the partition fails and is retried.
     async fn deny(&mut self) {
         self.note("the destination refuses batches");
         self.destination
@@ -407,7 +407,8 @@ impl World {
         }
     }
 
-    /// An operator takes note of what the copy lacks, and has what is FAILED tried again.
+    /// An operator runs `recover`, which acknowledges missing records and retries a FAILED
+    /// partition.
     async fn recover(&mut self) {
         self.note("the operator says recover");
         let recorded = self.recorded();
@@ -426,8 +427,8 @@ impl World {
             .await;
     }
 
-    /// An operator's `recover` overtakes some of the next writes of the owner. If it clears a gap,
-    /// the coordinator refuses the write.
+    /// An operator's `recover` overtakes some of the owner's next state writes. If it clears a gap,
+    /// the coordinator rejects the write.
     async fn recover_during_writes(&mut self) {
         for _ in 0..4 {
             let request = timeout(Duration::from_secs(2), self.states.request.notified());
@@ -485,7 +486,7 @@ impl World {
         }
     }
 
-    /// Nothing disturbs the destination and the processes any more.
+    /// Ends all faults of the destination and the processes.
     fn calm_here(&mut self) {
         self.slow_down_states(false);
         self.destination.revive();
@@ -497,7 +498,7 @@ impl World {
         self.note("nothing disturbs the destination any more");
     }
 
-    /// Nothing disturbs any more, and every transaction is decided.
+    /// Ends all faults, and commits every open transaction.
     fn calm(&mut self) {
         self.source.revive();
         self.source.change(|state| state.faults = Faults::default());

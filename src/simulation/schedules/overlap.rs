@@ -1,5 +1,6 @@
-//! Schedules with a backlog of small transactions, in which the faults hit an overlap. A copy may
-//! only differ after a leader has returned, and never in silence.
+//! Fault simulations for a backlog of small transactions. To catch up faster, the mirror *overlaps*
+//! its appends: it waits only for the leader, not for replication. A batch can then land at a wrong
+//! offset, but only if a leader is deposed and returns, and that must always be reported.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,12 +20,12 @@ use super::{World, warnings};
 use crate::kafka::State;
 use crate::seeds;
 
-/// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
+/// The default number of schedules; `TRUEMIRROR_SCHEDULES` overrides it.
 const SCHEDULES: u64 = 300;
 
 const TRANSACTIONS: usize = 90;
 
-/// Longer than a late response, slow followers and the resume behind them.
+/// Longer than a late response, slow followers and the resume after them.
 const AFTERMATH: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Default)]
@@ -125,7 +126,7 @@ impl World {
         }
     }
 
-    /// In front of `backlog_start`, partition 0 may have a prefix or a gap.
+    /// Before `backlog_start`, partition 0 may have a prefix or a gap.
     fn damages(&self, backlog_start: i64) -> Vec<Damage> {
         let source = self.source.state();
         let destination = self.destination.state();
@@ -200,7 +201,7 @@ impl World {
 }
 
 #[test]
-fn an_overlap_never_changes_a_copy_in_silence() {
+fn overlapped_appends_never_corrupt_a_copy_without_reporting_it() {
     let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
     let total = seeds.end - seeds.start;
     let counts = Counts::default();

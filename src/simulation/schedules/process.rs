@@ -1,4 +1,6 @@
-//! One process that runs the mirror, and its place in the group. Must not know the schedule.
+//! One simulated truemirror process for the fault simulations. It runs the real mirror, while the
+//! test controls its group membership: it can assign and revoke the partitions, expire the session,
+//! and freeze the process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +27,7 @@ use super::clusters::Network;
 use super::witness::Witness;
 use crate::kafka::Kafka;
 
-/// The group gives the partition to another member if its owner does not release it for so long.
+/// The group reassigns the partition if its owner does not release it within this time.
 const RELEASE: Duration = Duration::from_secs(30);
 
 pub(super) fn key() -> MirrorPartition {
@@ -122,7 +124,7 @@ impl Process {
         round
     }
 
-    /// The group has heard of the process, and says whether the partition is the process's.
+    /// The group has heard from the process, and tells it whether it owns the partition.
     pub(super) fn assign(&self, is_owner: bool) {
         if is_owner {
             self.witness.set_owner(true);
@@ -141,7 +143,8 @@ impl Process {
         });
     }
 
-    /// Heartbeats get no answer until the next [`Process::assign`], so the process may not decide.
+    /// Heartbeats get no response until the next [`Process::assign`], so the process may not make
+    /// decisions.
     pub(super) fn lose_lease(&self) {
         self.group.set_contact(false);
     }
@@ -195,7 +198,7 @@ impl Process {
         self.frozen.send_replace(true);
     }
 
-    /// Lets the process go on. True if it was frozen.
+    /// Lets the process continue. True if it was frozen.
     pub(super) fn thaw(&self) -> bool {
         self.frozen.send_replace(false)
     }
@@ -219,7 +222,7 @@ async fn refresh_metadata(source: Cluster, contact: Arc<Contact>) {
     }
 }
 
-/// Does not go on while it is frozen.
+/// Runs `work`, but suspends it while `frozen` is true.
 async fn freezable(work: impl Future<Output = ()>, mut frozen: watch::Receiver<bool>) {
     let mut work = std::pin::pin!(work);
     loop {

@@ -1,4 +1,6 @@
-//! The invariants of the model. Must not change clusters or processes.
+//! The invariants that the fault simulations of one mirror check. The copy has exactly the records
+//! that consumers of the source see, at the same offsets. The partition reaches its desired state
+//! once the faults end. Only its owning process writes to it, and any loss is logged.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use truemirror_wire::records::Record;
 use super::process::key;
 use super::{World, warnings};
 
-/// Within this time a partition reaches the wanted state, once nothing disturbs.
+/// A partition must reach its desired state within this time after the faults end.
 const SETTLED: Duration = Duration::from_secs(600);
 
 /// The only reasons for which the copy may differ from the source.
@@ -75,7 +77,8 @@ impl World {
             // A pause begins wherever the copy is.
             PartitionState::Paused => true,
             PartitionState::Failed => recorded.has_failed_for_good(),
-            // Each process that works on a stop may leave a control record behind the copy.
+            // Each process that works on a stop may leave a control record after the mirrored
+            // records.
             PartitionState::Stopped => {
                 to.high_watermark() >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
             }
@@ -135,7 +138,7 @@ impl World {
         assert_eq!(empty, None, "an empty record has no stage\n{story}");
     }
 
-    /// The stopped copy has no record behind its recorded end.
+    /// The stopped copy has no record after its recorded end.
     pub(super) fn no_record_follows_the_stop(&self) {
         let stop = self.operator.model().last_mirror(&key()).unwrap();
         let mut copied = self.destination.state().log().visible();
@@ -173,7 +176,7 @@ impl World {
         assert!(is_logged, "no WARN counts {missing}: {lines:?}\n{story}");
     }
 
-    /// A WARN has named the partition and what it waits for, since the last look at the log.
+    /// A WARN since the last check of the log has reported the partition and what it waits for.
     pub(super) fn standstill_is_logged(&self, side: Side) {
         let lines = warnings::take();
         let story = &self.story;

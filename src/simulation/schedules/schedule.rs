@@ -1,5 +1,6 @@
-//! The order of events: disorder, then an ending that chance alone would seldom reach. Must not
-//! check the results.
+//! The main fault simulation of one mirror. Each *schedule* injects random faults, lets the mirror
+//! recover, and then plays an ending that chance alone would rarely reach, such as a stop while the
+//! source dies. `promises` checks the results.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use super::{World, warnings};
 use crate::seeds;
 
-/// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
+/// The default number of schedules; `TRUEMIRROR_SCHEDULES` overrides it.
 const SCHEDULES: u64 = 2_000;
 
 async fn schedule(world: &mut World) {
@@ -82,7 +83,7 @@ async fn schedule(world: &mut World) {
 }
 
 impl World {
-    /// The disorder ends, and the copy catches up.
+    /// The faults end, and the copy catches up.
     pub(super) async fn heal(&mut self) {
         let was_slow = self.states.is_slow.load(Ordering::Relaxed);
         self.calm();
@@ -94,7 +95,7 @@ impl World {
         self.settles(PartitionState::Mirroring).await;
     }
 
-    /// A cluster is away for two minutes.
+    /// A cluster is down for two minutes.
     async fn halt(&mut self) {
         let (side, cluster) = if self.chance(50) {
             (Side::Source, self.source.clone())
@@ -136,7 +137,7 @@ impl World {
         self.exceptions.given_up_from = Some(self.destination.state().log().high_watermark());
     }
 
-    /// The source dies for good, often while a hole is being filled.
+    /// The source fails permanently, often while a hole is being filled.
     async fn lose_source(&mut self) {
         if self.chance(50) {
             self.note("control records get no answer");
@@ -212,7 +213,7 @@ impl World {
             self.recover_during_writes().await;
         }
 
-        // A new owner would hide that this owner stands still.
+        // A new owner would hide that this owner is stalled.
         let most = if self.chance(40) { 1 } else { 6 };
         for _ in 0..self.rng.random_range(0..most) {
             self.pause(400).await;
@@ -240,9 +241,9 @@ impl World {
         self.no_record_follows_the_stop();
     }
 
-    /// The disorder is long over. The owner may restart or change just before the stop.
+    /// The faults are long over. The owner may restart or change just before the stop.
     async fn stop_cleanly(&mut self) {
-        // Responses of the disorder may still be lost.
+        // Responses from the period of faults may still be lost.
         sleep(Duration::from_secs(150)).await;
         self.write_plain();
         self.pause(100).await;
@@ -259,7 +260,7 @@ impl World {
     }
 
     /// The owner is frozen beyond its session, and the other process stops the partition. The
-    /// former owner wakes up with a living source.
+    /// former owner wakes up while the source is still up.
     async fn stop_beside_frozen_owner(&mut self) {
         let from = self.owner;
         self.note(format!("process {from} is frozen beyond its session"));
@@ -290,7 +291,7 @@ fn simulate(seed: u64) -> Result<u64, String> {
 }
 
 #[test]
-fn a_copy_never_differs_and_every_partition_reaches_its_desired_state() {
+fn under_random_faults_the_copy_stays_identical_and_reaches_its_desired_state() {
     let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
     seeds::assert_all_pass(seeds, |seed| {
         simulate(seed).map(|digest| println!("requests of seed {seed}: {digest:016x}"))

@@ -1,4 +1,5 @@
-//! Collects the WARN lines of the processes of a schedule. Must not judge them.
+//! Collects the WARN log lines of the simulated processes, so that a fault simulation can check
+//! that a problem was reported.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Notes the writes that a process sends to the destination while it does not own the partition.
-//! Must not delay or change a request.
+//! A transparent proxy between a simulated truemirror process and the destination cluster. It
+//! counts the write requests that the process sends while it does not own the partition.
 
 use std::io;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use truemirror_kafka::network::connect::{BoxStream, Connect, ConnectError};
 
 use super::clusters::Network;
 
-/// Stands between a process and the destination. A broker could not judge: it may handle a request
-/// long after the process has sent it.
+/// Sits between a process and the destination. A broker could not do this check, because it may
+/// handle a request long after the process sent it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Witness {
     /// True from an assignment until the process itself has released the partition.

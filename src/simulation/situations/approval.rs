@@ -1,4 +1,6 @@
-//! Which repairs wait for approval, and what happens to their records in the meantime.
+//! Scenario tests for the repair of a diverged standby, which removes the records that only it has.
+//! They check which repairs wait for an operator's approval, and that the records are saved in a
+//! rescue topic in the meantime.
 
 use std::time::Duration;
 
@@ -40,7 +42,7 @@ async fn return_after_failover(stage: &mut Stage, late: i64) {
 }
 
 #[test]
-fn a_failover_approves_only_earlier_records_whatever_the_clock_of_the_host_says() {
+fn a_failover_approves_removing_only_earlier_records_despite_clock_skew() {
     for brokers_behind_ms in [-3 * HOUR_MS, 3 * HOUR_MS] {
         for (late, end_on_east) in [(0, 105), (1, 121)] {
             play(async |stage| {
@@ -91,7 +93,7 @@ fn compaction_of_a_healthy_partition_during_a_repair_needs_no_approval() {
 }
 
 #[test]
-fn waiting_records_survive_the_retention_of_the_standby_in_one_rescue_topic() {
+fn records_awaiting_approval_are_rescued_before_retention_deletes_them() {
     play(async |stage| {
         return_after_failover(stage, 1).await;
         assert_eq!(rescued(&stage.east), [21]);
@@ -126,7 +128,7 @@ fn a_deleted_rescue_topic_is_written_again_from_its_first_record() {
 }
 
 #[test]
-fn stray_records_below_the_log_start_of_the_active_cluster_are_not_trimmed() {
+fn writes_to_the_standby_are_not_deleted_when_the_source_log_start_passes_them() {
     for is_found_before in [true, false] {
         play(async |stage| {
             start_pair(stage).await;
@@ -150,7 +152,7 @@ fn stray_records_below_the_log_start_of_the_active_cluster_are_not_trimmed() {
 }
 
 #[test]
-fn an_early_rescue_in_the_wrong_direction_leaves_nothing_to_do() {
+fn failing_over_to_a_diverged_standby_clears_its_rescue_finding() {
     play(async |stage| {
         start_pair(stage).await;
         produce(&stage.west, "orders", 5);
@@ -165,7 +167,7 @@ fn an_early_rescue_in_the_wrong_direction_leaves_nothing_to_do() {
 }
 
 #[test]
-fn a_switch_approves_nothing_for_the_reverse_of_a_one_way_mirror() {
+fn late_writes_after_a_switch_need_approval_before_failback_removes_them() {
     for pair in ["pair = 'east-to-west'\n", ""] {
         play(async |stage| {
             start_mirror(stage, "").await;
@@ -192,7 +194,7 @@ fn a_switch_approves_nothing_for_the_reverse_of_a_one_way_mirror() {
 }
 
 #[test]
-fn a_one_way_mirror_with_moved_topics_lets_the_operator_keep_or_repair_a_topic() {
+fn a_diverged_topic_of_a_partly_switched_mirror_can_be_kept_or_repaired() {
     let keep = "failover --mirror east-to-west --topics invoices";
     let repair = "recover --mirror east-to-west --topics invoices";
     for (policy, command, end) in [("", keep, 65), (RECREATE, keep, 65), (RECREATE, repair, 40)] {
@@ -214,7 +216,7 @@ fn a_one_way_mirror_with_moved_topics_lets_the_operator_keep_or_repair_a_topic()
 }
 
 #[test]
-fn a_start_of_all_moved_topics_approves_nothing_for_a_topic_that_it_has_not_shown() {
+fn start_all_does_not_approve_repairing_a_topic_that_it_did_not_list() {
     play(async |stage| {
         let file = configuration(&stage.east, &stage.west) + RECREATE;
         stage.configure(

@@ -1,4 +1,5 @@
-//! Runs a command line on the simulated machine, and returns what an operator would see.
+//! Runs a truemirror command line inside the simulation, and returns what an operator would see:
+//! the output and the exit code.
 
 use truemirror_cli::call::{call, exit_code_of};
 use truemirror_cli::program::{findings_text, plan_text};

@@ -1,5 +1,5 @@
-//! Damages the standby of a pair in one way at a time, behind truemirror's back. Afterwards the
-//! standby is equal again, or `status` names the damage at both sites.
+//! Damages the standby of a pair in one way at a time, without truemirror's knowledge. Afterward,
+//! either the standby is back in sync, or `status` reports the damage at both sites.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::kafka::log::Log;
 use crate::kafka::{APPLICATIONS, Configs, Kafka, State};
 use crate::seeds;
 
-/// Longer than the grace period and two regular looks.
+/// Longer than the grace period for differences, plus two regular comparisons.
 const NOTICING_TIME: Duration = Duration::from_secs(220);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ pub(super) fn read_acl(permission: Permission) -> AclRule {
     }
 }
 
-/// Everything that an application would meet on a cluster, except the offset of its group.
+/// Everything that an application would see on a cluster, except the offset of its group.
 fn picture(cluster: &Kafka) -> String {
     let state = cluster.state();
     let topic = state.topics.get("orders").map(|topic| {
@@ -249,7 +249,7 @@ async fn damage_and_judge(damage: Damage, recurs: bool) {
 }
 
 #[test]
-fn status_names_each_damage_that_is_not_healed() {
+fn status_reports_any_damage_to_the_standby_that_is_not_repaired() {
     let once = Damage::ALL.map(|damage| (damage, false));
     let recurring = Damage::ALL.into_iter().filter(|damage| damage.can_recur());
     let cases: Vec<_> = once

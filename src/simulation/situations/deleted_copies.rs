@@ -1,12 +1,12 @@
-//! Situations that only one journey in a thousand reaches: somebody deletes a topic on the standby
-//! while a process is down.
+//! Scenario tests in which someone deletes a topic on the standby while a truemirror process is
+//! down. The random simulations reach these cases only about once in a thousand runs.
 
 use super::play;
 use super::stage::Host;
 use super::table::{EAST, WEST, configuration, lose_east_and_fail_over, start_pair};
 
 #[test]
-fn a_copy_that_is_deleted_during_the_restart_of_one_process_comes_back() {
+fn a_destination_topic_deleted_during_a_restart_is_mirrored_again() {
     let hosts = ["first.toml", "second.toml"].map(|file| Host { file, site: None });
 
     // One process coordinates the mirror, and either one can lead the group.

@@ -1,5 +1,6 @@
-//! A failed read never looks like good news. Whichever kind of request fails, each blocker and
-//! action remains, or the report says what it could not check.
+//! Checks that a failed read never looks like good news. It runs `status` and `finish` while one
+//! kind of Kafka request at a time fails. Each blocker and required action must still be reported,
+//! or the report must say what it could not check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ const REQUESTS: [(&str, i16); 8] = [
     ("DescribeConfigs", 32),
 ];
 
-/// The findings that name a failed read.
+/// The findings that report a failed read.
 const ADMISSIONS: [Code; 4] = [
     Code::NotChecked,
     Code::ClusterSilent,
@@ -153,7 +154,7 @@ async fn check_each_fault(stage: &Stage, host: Host) {
 
 /// The records arrive during the fault, so only the command's own read can find them.
 #[test]
-fn no_failed_read_lets_finish_overlook_late_writes() {
+fn finish_does_not_overlook_late_writes_when_a_request_fails() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, "switch --all --yes").await;

@@ -1,12 +1,13 @@
-//! Situations that only one journey in a thousand reaches: a cluster loses its first records while
-//! it is not active, and the other cluster must not lose them too.
+//! Scenario tests in which a cluster's retention deletes its oldest records while it is not active,
+//! and the other cluster must not lose them too. The random simulations reach these cases only
+//! about once in a thousand runs.
 
 use super::play;
 use super::stage::{Stage, expire, log_of, produce};
 use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
 
 #[test]
-fn a_gap_removes_no_record_that_its_source_has_lost_as_a_standby() {
+fn records_that_expired_on_a_former_standby_are_kept_on_the_other_cluster() {
     play(async |stage| {
         start_pair(stage).await;
         stage.east.kill().await;
@@ -46,7 +47,7 @@ fn a_gap_removes_no_record_that_its_source_has_lost_as_a_standby() {
 }
 
 #[test]
-fn a_repair_after_a_lost_state_topic_also_rescues_the_first_records() {
+fn a_repair_after_a_lost_state_topic_also_rescues_the_oldest_records() {
     play(async |stage| {
         start_pair(stage).await;
         lose_east_and_fail_over(stage).await;
@@ -71,7 +72,7 @@ fn a_repair_after_a_lost_state_topic_also_rescues_the_first_records() {
 }
 
 #[test]
-fn first_records_that_the_active_cluster_has_are_no_loss_after_a_lost_state_topic() {
+fn records_expired_only_on_the_standby_are_no_loss_after_a_lost_state_topic() {
     play(async |stage| {
         start_pair(stage).await;
         lose_first_records_of_east_and_state_topic_of_west(stage).await;
@@ -83,9 +84,9 @@ fn first_records_that_the_active_cluster_has_are_no_loss_after_a_lost_state_topi
 }
 
 #[test]
-fn a_standby_without_its_first_records_can_be_copied_again_after_a_lost_state_topic() {
+fn status_says_how_to_recopy_a_standby_missing_old_records_after_state_loss() {
     play(async |stage| {
-        // east records a turn of its own, so the mirror will accept the later start of its log.
+        // east is the standby once, so the mirror will accept its later log start offset.
         start_pair(stage).await;
         stage.operate(WEST, "switch --to west --yes").await;
         stage.operate(EAST, "switch --to east --yes").await;
@@ -98,7 +99,7 @@ fn a_standby_without_its_first_records_can_be_copied_again_after_a_lost_state_to
 }
 
 #[test]
-fn a_complete_prefix_is_removed_after_a_restart_although_the_source_was_a_standby() {
+fn fillers_below_the_log_start_are_deleted_after_a_restart_during_failback() {
     const DELETE_RECORDS: i16 = 21;
 
     play(async |stage| {

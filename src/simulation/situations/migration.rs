@@ -1,5 +1,6 @@
-//! A migration from `east` to `west` in which `orders` moves first. The group `billing` also reads
-//! `invoices`, so it stays until the second switch.
+//! Scenario tests for a migration from `east` to `west` in two waves: `orders` is switched first,
+//! then `invoices`. The group `billing` reads both, so it stays on `east` until the second switch.
+//! `truemirror finish` then ends the mirroring.
 
 use std::time::Duration;
 
@@ -113,7 +114,7 @@ async fn record_waves(stage: &mut Stage, host: Host) {
 }
 
 #[test]
-fn a_team_that_is_revoked_on_the_old_cluster_keeps_its_acls_on_the_new_one() {
+fn acls_revoked_on_the_old_cluster_are_kept_on_the_new_one() {
     between_waves(async |stage, host| {
         stage
             .east
@@ -143,7 +144,7 @@ fn a_team_that_is_revoked_on_the_old_cluster_keeps_its_acls_on_the_new_one() {
 }
 
 #[test]
-fn a_revocation_on_the_new_cluster_stays_and_reaches_a_standby() {
+fn acls_revoked_on_the_new_cluster_stay_revoked_and_sync_to_the_standby() {
     between_waves(async |stage, host| {
         stage
             .west
@@ -160,7 +161,7 @@ fn a_revocation_on_the_new_cluster_stays_and_reaches_a_standby() {
 }
 
 #[test]
-fn a_group_that_stays_gets_its_position_back_after_a_slow_repair() {
+fn an_unmoved_group_gets_its_offset_back_after_a_slow_repair() {
     const POLL_PAUSE: Duration = Duration::from_millis(1);
     /// Longer than the interval of the offset sync.
     const SLOW_FETCH: Duration = Duration::from_secs(20);
@@ -199,7 +200,7 @@ fn a_group_that_stays_gets_its_position_back_after_a_slow_repair() {
 }
 
 #[test]
-fn a_busy_group_takes_its_progress_in_the_copy_along() {
+fn a_busy_group_keeps_the_progress_it_made_on_the_standby_when_it_moves() {
     play(async |stage| {
         begin(stage, WEST).await;
         for offset in 41..=70 {
@@ -227,7 +228,7 @@ fn a_busy_group_takes_its_progress_in_the_copy_along() {
 }
 
 #[test]
-fn a_repeated_switch_carries_the_offsets_of_its_own_topics() {
+fn repeating_a_switch_syncs_the_consumer_offsets_of_its_topics() {
     between_waves(async |stage, host| {
         for offset in [60, 90] {
             set_offset(&mut stage.east.state(), offset);
@@ -240,7 +241,7 @@ fn a_repeated_switch_carries_the_offsets_of_its_own_topics() {
 }
 
 #[test]
-fn offsets_that_have_expired_on_the_new_cluster_are_carried_again() {
+fn offsets_that_expired_on_the_new_cluster_are_synced_again() {
     between_waves(async |stage, host| {
         stage
             .west
@@ -256,7 +257,7 @@ fn offsets_that_have_expired_on_the_new_cluster_are_carried_again() {
 }
 
 #[test]
-fn a_reset_on_the_new_cluster_is_kept_and_named() {
+fn an_offset_reset_on_the_new_cluster_is_kept_and_reported() {
     between_waves(async |stage, host| {
         set_offset(&mut stage.east.state(), 90);
         set_offset(&mut stage.west.state(), 10);
@@ -274,7 +275,7 @@ fn a_reset_on_the_new_cluster_is_kept_and_named() {
 }
 
 #[test]
-fn an_offset_in_late_records_is_carried_only_up_to_the_switch() {
+fn an_offset_within_late_writes_is_capped_at_the_offset_of_the_switch() {
     between_waves(async |stage, host| {
         produce(&stage.east, "orders", 3);
         // Otherwise a reverse mirror may append the next records before it notices the late ones.

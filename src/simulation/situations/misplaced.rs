@@ -1,5 +1,6 @@
-//! A batch has landed in place of the control record in front of it, and its process was killed.
-//! `schedules/overlap.rs` shows how that comes about.
+//! Scenario tests for a *misplaced* batch: it landed on the destination at the offset meant for the
+//! control record before it, so its records are shifted, and the process was then killed.
+//! `schedules/overlap.rs` shows how leader elections can cause that.
 
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{Codec, ProducerEpoch, ProducerId};
@@ -74,7 +75,7 @@ async fn misplace_batch(stage: &mut Stage) {
 }
 
 #[test]
-fn the_partition_is_failed_until_recover_and_no_group_passes_the_damage() {
+fn a_misplaced_batch_fails_the_partition_and_caps_offsets_until_recover() {
     play_with_brokers(2, async |stage| {
         misplace_batch(stage).await;
         stage.append_to_configuration(WEST, "groups.max_wait = '0s'\n");
@@ -98,7 +99,7 @@ fn the_partition_is_failed_until_recover_and_no_group_passes_the_damage() {
 }
 
 #[test]
-fn without_the_source_each_command_names_the_offsets_and_no_shifted_record_is_rescued() {
+fn a_failover_reports_misplaced_offsets_and_shifted_records_are_not_rescued() {
     play_with_brokers(2, async |stage| {
         misplace_batch(stage).await;
         stage.east.kill().await;

@@ -1,5 +1,7 @@
-//! Stores what `check`, `plan`, `status` and the dry runs print in a table of situations, so that a
-//! changed message is a diff to review. Must not judge an output: the journeys do.
+//! Scripted scenarios (*situations*) on simulated clusters. For those listed here, the output of
+//! `check`, `plan`, `status` and the dry runs is compared with stored files, so that a changed
+//! message is a diff to review. Whether the output is true is checked by the random simulations in
+//! `journey`.
 //!
 //! `outputs/NAME.txt` has the text of a situation, and `outputs/NAME.json.txt` has its JSON.
 //! `UPDATE_GENERATED=1 tests/run situations::` rewrites these files.
@@ -32,7 +34,7 @@ use crate::seeds;
 
 const REWRITE: &str = "UPDATE_GENERATED=1 tests/run situations::";
 
-/// The functions that bring the situations about.
+/// The functions that set up the situations.
 mod arranged {
     pub(super) use super::migration::{
         migration_by_a_pair, migration_by_one_mirror, missing_permissions,
@@ -144,7 +146,7 @@ fn assert_content(file: &Path, printed: &str) {
 }
 
 #[test]
-fn each_stored_output_belongs_to_a_situation() {
+fn every_stored_output_file_belongs_to_a_scenario() {
     let expected: BTreeSet<_> = NAMES.iter().copied().flat_map(files_of).collect();
     for entry in fs::read_dir(directory()).unwrap() {
         let file = entry.unwrap().path();

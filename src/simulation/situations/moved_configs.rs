@@ -1,4 +1,5 @@
-//! Switches and failovers between clusters whose defaults and policies differ.
+//! Scenario tests for the topic configs that a switch or failover restores, between clusters whose
+//! broker defaults and config policies differ.
 
 use super::play;
 use super::stage::{Stage, expire, log_of, produce};
@@ -20,7 +21,7 @@ fn set(cluster: &Kafka, key: &str, value: &str) {
 }
 
 #[test]
-fn a_switch_there_and_back_keeps_a_retention_that_is_set_in_hours() {
+fn switching_there_and_back_keeps_a_retention_set_in_hours() {
     play(async |stage| {
         stage
             .west
@@ -70,7 +71,7 @@ async fn mirror_compacted_topic_under_fixed_policy(stage: &mut Stage) {
 }
 
 #[test]
-fn a_switch_is_aborted_if_a_rejected_policy_would_delete_records() {
+fn a_switch_is_aborted_if_a_rejected_cleanup_policy_would_delete_records() {
     play(async |stage| {
         mirror_compacted_topic_under_fixed_policy(stage).await;
 
@@ -98,7 +99,7 @@ fn a_switch_is_aborted_if_a_rejected_policy_would_delete_records() {
 }
 
 #[test]
-fn a_failover_restores_no_retention_without_its_policy() {
+fn a_failover_keeps_retention_unlimited_if_the_cleanup_policy_is_rejected() {
     play(async |stage| {
         mirror_compacted_topic_under_fixed_policy(stage).await;
         stage.east.kill().await;
@@ -125,7 +126,7 @@ fn a_failover_restores_no_retention_without_its_policy() {
 }
 
 #[test]
-fn a_harmless_rejection_is_reported_until_an_operator_sets_the_value() {
+fn a_harmless_config_rejection_is_reported_until_an_operator_sets_the_value() {
     play(async |stage| {
         set(&stage.east, "compression.type", "zstd");
         start_pair(stage).await;
@@ -177,7 +178,7 @@ fn the_old_cluster_follows_a_shorter_retention_only_after_an_operator_has_decide
 }
 
 #[test]
-fn a_tiered_log_gets_room_for_a_filler_at_each_offset() {
+fn retention_bytes_of_a_tiered_topic_allows_for_a_filler_at_each_offset() {
     for (is_tiered, limit) in [("false", "100000"), ("true", "107800")] {
         play(async |stage| {
             set(&stage.east, "retention.bytes", "100000");

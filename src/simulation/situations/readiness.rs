@@ -1,5 +1,5 @@
-//! Situations in which `status`, the dry run and the switch must agree, and findings that must end
-//! with their cause.
+//! Scenario tests for the readiness to switch: `status`, the dry run and the real switch must
+//! agree, and a finding must disappear when its cause does.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn expect_at_both_sites(stage: &Stage, exit_code: u8, words: &str) {
 }
 
 #[test]
-fn a_test_commit_on_the_standby_blocks_the_switch_until_it_is_rewound_or_accepted() {
+fn a_higher_offset_on_the_standby_blocks_a_switch_until_rewound_or_accepted() {
     for (on_east, on_west) in [(40, 40), (100, 100)] {
         play(async |stage| {
             start_pair(stage).await;
@@ -46,7 +46,7 @@ fn a_test_commit_on_the_standby_blocks_the_switch_until_it_is_rewound_or_accepte
 }
 
 #[test]
-fn a_commit_on_the_standby_during_the_switch_aborts_it() {
+fn an_offset_commit_on_the_standby_during_a_switch_aborts_it() {
     play(async |stage| {
         start_pair(stage).await;
 
@@ -64,7 +64,7 @@ fn a_commit_on_the_standby_during_the_switch_aborts_it() {
 }
 
 #[test]
-fn a_group_on_both_clusters_is_named_although_its_offsets_are_equal() {
+fn a_group_running_on_both_clusters_is_reported_even_with_equal_offsets() {
     play(async |stage| {
         start_pair(stage).await;
         for cluster in [&stage.east, &stage.west] {
@@ -111,7 +111,7 @@ fn a_group_gets_its_offset_after_a_failover_once_its_dead_member_has_expired() {
 }
 
 #[test]
-fn the_error_of_a_job_ends_with_the_work_of_that_job() {
+fn a_sync_error_is_cleared_once_a_failover_ends_the_sync() {
     play(async |stage| {
         start_pair(stage).await;
         stage.east.state().group("billing").has_lost_coordinator = true;
@@ -144,7 +144,7 @@ fn a_topic_that_cannot_be_created_is_a_blocker_at_both_sites() {
 }
 
 #[test]
-fn a_topic_that_a_synced_group_reads_is_named_until_the_end_of_the_migration() {
+fn an_unmirrored_topic_that_a_synced_group_reads_is_reported_until_finish() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.east.change(|state| {
@@ -171,7 +171,7 @@ fn a_topic_that_a_synced_group_reads_is_named_until_the_end_of_the_migration() {
 }
 
 #[test]
-fn a_dismissal_covers_only_the_late_writes_so_far() {
+fn dismissing_late_writes_does_not_cover_later_ones() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, SWITCH).await;
@@ -189,7 +189,7 @@ fn a_dismissal_covers_only_the_late_writes_so_far() {
 }
 
 #[test]
-fn finish_waits_until_an_operator_has_accepted_this_outage_of_the_old_cluster() {
+fn finish_waits_until_an_operator_accepts_each_outage_of_the_old_cluster() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, SWITCH).await;

@@ -1,5 +1,5 @@
-//! The clusters, configuration files and processes of a situation, and the transcripts of its
-//! commands. Must not know a situation.
+//! The test fixture (*stage*) for scripted scenarios (*situations*): two simulated clusters,
+//! configuration files, truemirror processes, and transcripts of the commands that were run.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -176,7 +176,7 @@ impl Stage {
         sleep_until(self.step_began).await;
     }
 
-    /// Runs a command that brings the situation about. Its output is not stored.
+    /// Runs a command that sets up the situation and must succeed. Its output is not stored.
     pub(super) async fn operate(&mut self, host: Host, command: &str) {
         let printed = self.run(host, command).await;
         assert_eq!(printed.exit_code, 0, "{command}: {printed:?}");

@@ -1,5 +1,6 @@
-//! The situations. Each function brings one about, and records the commands that an operator would
-//! run in it.
+//! The scenarios whose command output is compared with the files in `outputs/`. Each function sets
+//! up one situation on the simulated clusters `east` and `west`, and records the commands that an
+//! operator would run in it.
 
 use super::stage::{Host, Stage, produce};
 use crate::kafka::{Configs, Kafka};
@@ -105,8 +106,8 @@ pub(super) async fn pair_with_a_write_on_the_standby(stage: &mut Stage) {
         .await;
 }
 
-/// The group has a member on the standby. Then the active cluster dies, and the process beside the
-/// standby restarts.
+/// The group has a member on the standby. Then the active cluster dies, and the process at the
+/// standby's site restarts.
 pub(super) async fn pair_with_a_group_on_the_standby(stage: &mut Stage) {
     stage.west.state().group("billing").has_consumers = true;
     start_pair(stage).await;
@@ -179,7 +180,7 @@ pub(super) async fn silent_standby(stage: &mut Stage) {
     record_moves(stage, EAST, "--to west").await;
 }
 
-/// The process beside the standby starts without access to the state topic of the active cluster.
+/// The standby's process starts without access to the state topic of the active cluster.
 pub(super) async fn unreadable_state_topic(stage: &mut Stage) {
     start_pair(stage).await;
     stage.kill(WEST).await;

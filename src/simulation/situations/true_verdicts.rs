@@ -1,4 +1,5 @@
-//! Situations in which no request fails, although a move would lose records or skip work.
+//! Scenario tests that `status`, the commands and the metrics tell the truth in subtle cases, where
+//! no request fails but a switch or failover would lose records or skip work.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::stage::{Stage, produce};
 use super::table::{EAST, INTO_WEST, WEST, start_mirror, start_pair};
 
 #[test]
-fn a_healthy_pair_under_load_has_nothing_to_do() {
+fn status_of_a_healthy_pair_under_load_needs_no_action() {
     play(async |stage| {
         start_pair(stage).await;
 
@@ -28,7 +29,7 @@ fn a_healthy_pair_under_load_has_nothing_to_do() {
 }
 
 #[test]
-fn a_switch_does_not_end_without_the_groups_of_a_missing_coordinator() {
+fn a_switch_fails_while_a_group_coordinator_is_unavailable() {
     play(async |stage| {
         start_pair(stage).await;
         stage.kill(WEST).await;
@@ -111,7 +112,7 @@ fn the_lag_is_unknown_after_a_restart_without_the_source() {
 }
 
 #[test]
-fn status_does_not_advise_reverse_for_copies_with_a_prefix() {
+fn status_does_not_suggest_a_reverse_mirror_for_prefixed_topics() {
     play(async |stage| {
         start_mirror(stage, "topics.prefix = 'east.'").await;
         stage.operate(INTO_WEST, "failover --all --yes").await;
@@ -123,7 +124,7 @@ fn status_does_not_advise_reverse_for_copies_with_a_prefix() {
 }
 
 #[test]
-fn a_standby_that_was_installed_again_is_copied_or_named() {
+fn a_reinstalled_standby_is_mirrored_again_or_reported() {
     play(async |stage| {
         start_pair(stage).await;
         stage.kill(WEST).await;
@@ -147,7 +148,7 @@ fn a_standby_that_was_installed_again_is_copied_or_named() {
 }
 
 #[test]
-fn the_lag_of_a_busy_partition_has_only_records_that_the_copy_lacks() {
+fn the_lag_of_a_busy_partition_counts_only_unmirrored_records() {
     const LIST_OFFSETS: i16 = 2;
     const PAUSE: Duration = Duration::from_millis(10);
 

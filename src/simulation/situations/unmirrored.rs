@@ -1,4 +1,6 @@
-//! Teams delete, recreate and exclude topics, and operators finish some.
+//! Scenario tests for topics that stop being mirrored: they are deleted, recreated or excluded on
+//! the active cluster, or an operator ends their mirroring with `finish`. The copy of a deleted
+//! topic is kept until `keep_deleted` has passed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -216,7 +218,7 @@ fn a_copy_does_not_expire_after_any_sign_of_use_or_of_a_disaster() {
 }
 
 #[test]
-fn a_switch_leaves_a_deleted_topic_out_and_ends_its_expiry() {
+fn a_switch_skips_a_deleted_topic_and_suspends_its_expiry() {
     play(async |stage| {
         start_pair(stage, POLICY).await;
         delete(&stage.east, TOPIC);
@@ -280,7 +282,7 @@ fn a_failover_undoes_the_deletion_of_a_topic_that_consumers_subscribe_to() {
 }
 
 #[test]
-fn a_wiped_cluster_pages_even_after_it_gets_new_topics() {
+fn a_wiped_source_cluster_is_an_error_even_after_it_gets_new_topics() {
     play(async |stage| {
         start_mirror(stage, POLICY).await;
         stage.east.change(|state| state.topics.clear());
@@ -325,7 +327,7 @@ fn a_recreated_topic_is_replaced_and_its_old_records_expire() {
 }
 
 #[test]
-fn a_deleted_name_that_has_just_returned_counts_at_once() {
+fn a_just_recreated_topic_immediately_blocks_a_switch() {
     play(async |stage| {
         start_pair(stage, "").await;
         delete(&stage.east, TOPIC);
@@ -355,7 +357,7 @@ fn the_failover_of_a_deselected_topic_has_an_unknown_loss() {
 }
 
 #[test]
-fn records_that_the_active_cluster_never_had_outlive_a_replacement() {
+fn standby_only_records_are_kept_when_a_recreated_topic_is_replaced() {
     play(async |stage| {
         start_mirror(stage, POLICY).await;
         delete(&stage.east, TOPIC);
@@ -437,7 +439,7 @@ fn start_resumes_a_finished_topic_with_its_fence() {
 }
 
 #[test]
-fn a_new_topic_with_a_finished_name_is_mirrored_only_if_the_destination_lacks_the_name() {
+fn a_finished_topic_name_is_mirrored_again_only_if_free_on_the_destination() {
     play(async |stage| {
         start_mirror(stage, POLICY).await;
         stage
@@ -531,7 +533,7 @@ fn live_state_records(cluster: &Kafka) -> usize {
 }
 
 #[test]
-fn deleted_topics_leave_no_state_record_metric_series_or_acl_behind() {
+fn deleted_topics_leave_no_state_records_metrics_or_acls() {
     let is_full_suite = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
     let (waves, topics_of_wave) = if is_full_suite { (10, 500) } else { (2, 25) };
 
@@ -568,7 +570,7 @@ fn deleted_topics_leave_no_state_record_metric_series_or_acl_behind() {
 }
 
 #[test]
-fn a_failover_without_the_source_names_the_deleted_topics_that_stay_read_only() {
+fn a_failover_without_the_source_lists_deleted_topics_that_stay_read_only() {
     play(async |stage| {
         start_pair(stage, "").await;
         delete(&stage.east, TOPIC);

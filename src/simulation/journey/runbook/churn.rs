@@ -1,8 +1,9 @@
-//! Teams create, delete and recreate topics without end, while the operator excludes topics, sites
-//! go down, and the applications move.
+//! A simulated scenario in which teams keep creating, deleting and recreating topics, while the
+//! operator excludes topics, sites go down, and the applications move between the clusters.
 //!
-//! The law: a record that has reached the standby stays in some topic until `keep_deleted` has
-//! passed since the deletion of its topic. Without a move, the pair needs no operator.
+//! The invariant: a record that has reached the standby stays in some topic until `keep_deleted`
+//! has passed since its topic was deleted. Unless the applications move, the pair needs no
+//! operator.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -34,7 +35,7 @@ struct Week<'w> {
     world: &'w World,
     /// The cluster that the teams and the applications use.
     active: Cell<usize>,
-    /// The applications are stopped, but the teams go on deleting and creating topics.
+    /// The applications are stopped, but the teams keep deleting and creating topics.
     is_moving: Cell<bool>,
     /// The records of deleted topics, with the time from which they may disappear.
     expiries: RefCell<Vec<(Instant, Numbers)>>,
@@ -212,7 +213,7 @@ impl Week<'_> {
         }
     }
 
-    /// The processes beside a cluster go down, with or without its brokers.
+    /// The truemirror processes at a site go down, with or without its brokers.
     async fn outage(&self, side: usize) {
         self.stop_site(side, chance(50)).await;
         sleep(millis_below(one_of(&[5_000, 60_000]))).await;

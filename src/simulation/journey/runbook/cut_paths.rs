@@ -1,5 +1,6 @@
-//! A mirror on three hosts. One host keeps all its paths, so the copy, a switch and a failover must
-//! work as with that host alone.
+//! A simulated scenario in which a mirror runs on three hosts, and network paths between hosts and
+//! brokers fail. One host keeps all its connectivity, so mirroring, a switch and a failover must
+//! work as if that host ran alone.
 
 use tokio::time::sleep;
 use tracing::info;
@@ -54,7 +55,7 @@ impl<'w> Operator<'w> {
     }
 }
 
-/// The first host keeps its paths.
+/// Breaks random network paths, except those of the first host.
 fn cut(world: &World, hosts: [u16; 3]) {
     let brokers = |at: usize| world.clusters[at].ports();
     let host = one_of(&hosts[1..]);

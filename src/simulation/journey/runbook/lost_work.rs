@@ -1,5 +1,6 @@
-//! A disaster under applications that turn input into output. Afterwards each input that the standby
-//! has got is in the output there or is read again, unless `failover` names the output.
+//! A simulated failover under a stream processing pipeline that turns input records into output
+//! records. Afterward, each input that reached the standby must either have its output there or be
+//! read again, unless `failover` warns about the output topic.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const WARNING: &str = "may skip work";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {
-    /// All transactions are shorter than the wait, and nothing fails. No topic may be named.
+    /// All transactions are shorter than `max_wait`, and nothing fails. No topic may be reported.
     None,
     /// Processes are killed, and brokers go down.
     Faults,
@@ -126,7 +127,7 @@ impl<'w> Operator<'w> {
         .await;
 
         if trouble == Trouble::None {
-            // The first copy names its topics, until it has caught up.
+            // Topics are reported during their initial copy, until it has caught up.
             self.repeat_until_ok(async || match self.topics_in_status().await {
                 named if named.is_empty() => Ok(()),
                 named => Err(format!("status still names {named}")),

@@ -1,5 +1,8 @@
-//! The operator of a journey: follows `docs/runbook/` through failovers and ways back, and checks
-//! the promises after each step.
+//! The simulated operator of the end-to-end simulations (*journeys*). It follows `docs/runbook/`
+//! through failovers and failbacks, and checks truemirror's guarantees after each step.
+//!
+//! The mirrors form a ring of two or three clusters. The *chain* is the part that leads away from
+//! the active cluster.
 
 pub(super) mod churn;
 mod cut_paths;
@@ -38,19 +41,19 @@ const POLL_PAUSE: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failover {
-    /// By the runbook: the operator waits for the last records and offsets.
+    /// As in the runbook: the operator waits for the last records and offsets.
     Planned,
-    /// As planned, but with a backlog, and the source is away for some seconds of the stop.
+    /// As planned, but with a backlog, and the source is down for a few seconds during the stop.
     Interrupted,
-    /// The source lives, and the operator does not wait.
+    /// The source is up, and the operator does not wait.
     Hasty,
-    /// The source lives, and the mirror is paused.
+    /// The source is up, and the mirror is paused.
     Paused,
     /// The source is down.
     Unplanned,
 }
 
-/// Whether the stop of a mirror may leave records or commits behind.
+/// Whether stopping a mirror may lose records or consumer offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Losses {
     Forbidden,
@@ -69,7 +72,8 @@ pub(super) struct Operator<'w> {
     world: &'w World,
     /// The index of the cluster with the applications.
     active: usize,
-    /// Since the last way back, a cluster may have got records that the active cluster lacks.
+    /// Since the last failback, a cluster may have received records that the active cluster does
+    /// not have.
     may_differ: bool,
 }
 
@@ -82,7 +86,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The whole journey: two or three failovers, each with its way back.
+    /// The whole journey: two or three failovers, each with its failback.
     pub(super) async fn travel(world: &'w World) {
         let mut operator = Self::new(world);
         operator.start_applications();
@@ -157,8 +161,8 @@ impl<'w> Operator<'w> {
         Box::pin(judge.judge_stop(before, &outcome)).await;
     }
 
-    /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a
-    /// while.
+    /// Repeats a check until it passes. Random kills can keep a step from completing, so they are
+    /// suspended after a while.
     async fn repeat_until_ok<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
         let begun = Instant::now();
         let events = self.world.events.get();
@@ -214,8 +218,8 @@ impl<'w> Operator<'w> {
         );
     }
 
-    /// Starts the chain of mirrors behind the active cluster: for the first time, or as the way
-    /// back.
+    /// Starts the chain of mirrors from the active cluster, either for the first time or as a
+    /// failback.
     async fn start_mirrors(&mut self) {
         for mirror in self.chain() {
             let destination = mirror.borrow().destination.clone();
@@ -253,7 +257,7 @@ impl<'w> Operator<'w> {
                 "a way back without a difference destroys records: {destroyed:?}"
             );
 
-            // An upload to tiered storage before an earlier failover is an obstacle too. The
+            // An upload to tiered storage before an earlier failover also blocks a repair. The
             // operator has then changed the policy for which the plan was made.
             let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
             let outdated = self.check(mirror, |clusters| {
@@ -279,8 +283,7 @@ impl<'w> Operator<'w> {
         self.world.events.set(Events::All);
     }
 
-    /// Keeps the policy of a mirror from working at its destination. True if there is such an
-    /// obstacle.
+    /// Blocks the mirror's repair policy on its destination. True if that succeeded.
     fn put_obstacle(&self, mirror: &Mirror) -> bool {
         let mirror = mirror.borrow();
         if mirror.settings().on_divergence == "truncate" {
@@ -302,7 +305,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Follows the remedy in the reason of a refused deletion or truncation.
+    /// Follows the remedy in the reason for a blocked deletion or truncation.
     async fn remove_obstacle(&self, mirror: &Mirror, reason: &str) {
         if reason.contains("to give it up for the incomplete copy") {
             assert!(
@@ -489,7 +492,7 @@ impl<'w> Operator<'w> {
         for mirror in self.chain() {
             self.repeat_until_ok(async || {
                 let equal = self.check(mirror, |clusters| clusters.has_equal_records());
-                // Tiered storage refuses a truncation, and the reason names the remedy.
+                // Tiered storage prevents a truncation, and the reason gives the remedy.
                 if equal.is_err() && self.world.has_uploads() {
                     self.remove_obstacles(mirror, &self.describe(mirror).await)
                         .await;
@@ -601,9 +604,9 @@ impl<'w> Operator<'w> {
         sleep(millis_below(3_000)).await;
     }
 
-    /// With `rescue = false`, the way back removes all records that the end of the chain lacks. The
-    /// stop of the last mirror has reported an unknown loss, and that includes the records that
-    /// never reached the middle of the chain.
+    /// With `rescue = false`, the failback removes all records that the end of the chain is
+    /// missing. The stop of the last mirror has reported an unknown loss, which includes the
+    /// records that never reached the middle of the chain.
     fn give_up_unsaved(&self, first: &Mirror, last: &Mirror) {
         if last.borrow().settings().rescue {
             return;
@@ -618,7 +621,7 @@ impl<'w> Operator<'w> {
         applications.expire(lost);
     }
 
-    /// The mirror whose processes run beside the brokers of a cluster.
+    /// The mirror whose processes run at a cluster's site.
     fn mirror_beside(&self, cluster: &Kafka) -> &'w Mirror {
         let mut mirrors = self.world.mirrors.iter();
         mirrors
@@ -744,7 +747,7 @@ impl<'w> Operator<'w> {
 
     /// Forgets a stopped mirror and ends its processes.
     async fn remove(&self, mirror: &Mirror) {
-        // A process that starts again would begin the mirror anew.
+        // A restarted process would start the mirror again from scratch.
         let events = self.world.events.replace(Events::None);
         let is_gone = |outcome: &Outcome| {
             outcome.is_done() || format!("{outcome:?}").contains("UNKNOWN_CLUSTER_MIRROR")
@@ -759,7 +762,7 @@ impl<'w> Operator<'w> {
     }
 }
 
-/// A cluster returns as it was. The processes beside it have lived on.
+/// A cluster returns as it was. The processes at its site have kept running.
 async fn restart(cluster: &Kafka) {
     cluster.kill().await;
     cluster.change(abort_open_transactions);

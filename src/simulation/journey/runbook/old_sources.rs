@@ -1,5 +1,8 @@
-//! The operator of an old cluster: copies logs that start far above 0 and are mostly holes, lets an
-//! outage leave gaps, and fails over.
+//! A simulated scenario with a long-lived source cluster, whose logs start far above offset 0 and
+//! are mostly compaction holes. The operator mirrors it, lets an outage cause gaps, and fails over.
+//!
+//! To keep offsets identical, truemirror must *fill* the offsets without records on the
+//! destination. Each `mirror.fill.method` may use only its own techniques.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::journey::applications::{GROUPS, VERSIONED};
 use crate::journey::world::{Events, World};
 use crate::kafka::{Cleaner, Commit, Fill, Kafka, State};
 
-/// Above `prefix_limit`, so only a jump reaches it.
+/// Above `prefix_limit`, so it can be reached only by skipping offsets.
 const FAR: i64 = 300_000_000_000;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -23,18 +26,18 @@ const HOUR_MS: i64 = 3_600_000;
 /// A group that has consumers at the destination only.
 const READER: &str = "reader";
 
-/// truemirror takes a cleaner for stuck after ten minutes. Kills can delay the start of these
-/// minutes.
+/// truemirror considers a cleaner stuck after ten minutes. Kills can delay the start of that
+/// period.
 const STUCK: Duration = Duration::from_secs(720);
 
-/// The time at which truemirror meets offsets without records.
+/// When truemirror encounters offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
     FirstCopy,
     Outage,
 }
 
-/// The ways in which the destination has passed such offsets.
+/// The techniques with which such offsets were filled on the destination.
 pub(crate) type Ways = BTreeSet<(Phase, Fill)>;
 
 impl<'w> Operator<'w> {
@@ -63,7 +66,7 @@ impl<'w> Operator<'w> {
         }
 
         world.clusters[1].state().groups.remove(READER);
-        // The way back must take the filled logs for equal, because the policy is "fail".
+        // The failback must treat the filled logs as identical, because the policy is "fail".
         Box::pin(operator.fail_over()).await;
         Box::pin(operator.start_mirrors()).await;
         sleep(millis_below(5_000)).await;
@@ -87,7 +90,7 @@ impl<'w> Operator<'w> {
             .contains(word)
     }
 
-    /// Creates a changelog and other topics, and gives them a past.
+    /// Creates a changelog and other topics, and gives them old records.
     async fn begin_old(&self) {
         let partitions = {
             let mut applications = self.world.applications.borrow_mut();
@@ -112,7 +115,7 @@ impl<'w> Operator<'w> {
         (0..below(10)).for_each(|_| self.world.let_applications_work(Events::All));
     }
 
-    /// The source has got this many more offsets, and retention has removed all of its records.
+    /// The source has advanced by this many offsets, and retention has removed all of its records.
     fn move_start(&self, partition: &TopicPartition, offsets: i64) {
         info!(%partition, offsets, "the start of a log moves behind its end");
         self.world
@@ -154,7 +157,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The processes are down while the source gets records and removes them.
+    /// The processes are down while the source receives records and deletes them.
     async fn leave_gaps(&self, has_reader: bool) {
         info!(has_reader, "an outage begins");
         self.world.events.set(Events::None);
@@ -244,8 +247,8 @@ impl<'w> Operator<'w> {
         .await;
     }
 
-    /// The cleaner stands still for a while. After a long time, a WARN and the reason of each
-    /// partition with fillers name it.
+    /// The cleaner is stuck for a while. After a long time, a WARN and the reason of each partition
+    /// with fillers must mention it.
     async fn repair_cleaner(&self) {
         let world = self.world;
         let destination = &self.world.clusters[1];
@@ -290,7 +293,7 @@ impl<'w> Operator<'w> {
         destination.state().cleaner = Some(Cleaner::On);
     }
 
-    /// Each method takes only its own ways.
+    /// Each method may use only its own techniques.
     fn assert_allowed(&self, phase: Phase, fill: Fill, has_reader: bool) {
         let method = self.method();
         let cleaner = self.world.clusters[1].state().cleaner;

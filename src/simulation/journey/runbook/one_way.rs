@@ -1,5 +1,6 @@
-//! The operator of a mirror with a prefix or a late start: the copy, a stop, and for a late start
-//! the way back.
+//! A simulated scenario with a one-way mirror that has a topic prefix, or starts at the latest
+//! offset (a *late start*). The operator mirrors the topics, stops the mirror, and after a late
+//! start also fails back.
 
 use tokio::time::sleep;
 use truemirror_domain::types::TopicPartition;
@@ -70,7 +71,7 @@ fn compare_copies(world: &World, prefix: &str, starts: &Starts) -> Result<(), St
     Ok(())
 }
 
-/// A commit in front of the start of a copy must stand at that start.
+/// A consumer offset before the start of a copy must be synced as that start.
 fn assert_commits_are_copied(world: &World, prefix: &str, starts: &Starts) {
     let commits = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
     for (name, commit) in commits {
@@ -154,8 +155,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The way back must keep the records in front of the late start, also through an outage of
-    /// its source.
+    /// The failback must keep the records before the late start, even through an outage of its
+    /// source.
     async fn go_back_after_late_start(&self) {
         let way_back = &self.world.mirrors[1];
         let copy = &self.world.clusters[1];

@@ -1,5 +1,5 @@
-//! A planned stop with a backlog, during which the listeners of the source are away for some
-//! seconds, as when a load balancer restarts. The stop must still copy every record.
+//! A simulated planned `stop` with a backlog, during which the source's listeners are down for a
+//! few seconds, as when a load balancer restarts. The stop must still mirror every record.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ const BACKLOG_BATCHES: usize = 40;
 
 const FETCH_TIME: Duration = Duration::from_millis(200);
 
-/// By this time the stop has begun and the source has answered it, and most of the backlog is left.
+/// By this time the stop has begun and the source has responded, and most of the backlog is left.
 const OUTAGE_BEGINS: Duration = Duration::from_secs(3);
 
 impl<'w> Operator<'w> {
     /// Also stops the applications.
     pub(super) async fn stop_through_outage(&self, mirror: &'w Mirror) {
-        // A stop that begins only during the outage may take the source for dead. So killed
-        // processes start again first, and no other one is killed.
+        // A stop that begins only during the outage may conclude that the source is dead. So killed
+        // processes restart first, and no other one is killed.
         let events = self.world.events.replace(Events::None);
         sleep(Duration::from_secs(5)).await;
         self.await_equal_copies().await;

@@ -1,5 +1,6 @@
-//! An operator who knows the output of `status`, and where the applications run. Must not look at a
-//! cluster or a log.
+//! A simulated operator who fixes problems only by following the *remedies* that
+//! `truemirror status` prints. This tests that the printed advice is sufficient and safe. The
+//! operator knows where the applications run, but never inspects a cluster or a log.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,8 @@ pub(super) const KEYS: &str =
 /// A remedy must have helped after this time. It is longer than each `metadata_refresh_interval`.
 const HELPING_TIME: Duration = Duration::from_secs(45);
 
-/// A finding can be gone, or a turn can be ending, by the time of its remedy.
+/// A remedy may be rejected this often, because its finding may be gone or the direction may be
+/// changing.
 const MOST_REFUSALS: usize = 2;
 
 const SWITCH_ATTEMPTS: usize = 5;
@@ -60,7 +62,7 @@ struct Advice<'a> {
     usage: Usage,
 }
 
-/// The word behind `flag`.
+/// The word after `flag`.
 fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(flag)?;
     let word = rest.split(' ').next()?;
@@ -68,7 +70,7 @@ fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
 }
 
 impl Operator<'_> {
-    /// Follows each remedy once. Fails unless the pair is ready and has no task.
+    /// Follows each remedy once. Fails unless the pair is ready and needs no action.
     pub(super) async fn follow_remedies(
         &self,
         attempts: &Attempts,
@@ -148,7 +150,8 @@ impl Operator<'_> {
         attempt.refusals.extend(statements::refusal(&outcome));
     }
 
-    /// Objects to the remedies that are still `advised`, although they are refused or do not help.
+    /// Records a failure for each remedy that is still `advised`, although it is rejected or does
+    /// not help.
     fn judge_attempts(&self, attempts: &Attempts, advised: &BTreeSet<Remedy>) {
         attempts.0.borrow_mut().retain(|tried, attempt| {
             // The operator starts the topics of a finding one by one.
@@ -183,8 +186,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Fails the topics over whose repair would hit the cluster of their applications. True if
-    /// there are such topics.
+    /// Fails over the topics whose repair would hit the cluster that their applications use. True
+    /// if there are any.
     async fn keep_topics_in_use(&self, advice: &[Advice<'_>]) -> bool {
         let mut has_such_topic = false;
         for advice in advice {
@@ -257,7 +260,7 @@ impl Operator<'_> {
         {
             self.add_partitions(named, advice);
         } else if let Some(side) = deletes_at {
-            // The records of this topic stay needed, so a wrong command breaks the law.
+            // The records of this topic are still needed, so wrong advice violates the invariant.
             info!(side, topic, "the operator runs a printed deletion");
             self.world.clusters[side].change(|state| state.delete_topic(topic));
         } else if asks_for_intent && usage != Usage::Stranded {

@@ -1,5 +1,6 @@
-//! The operator of a pair: moves the applications with `switch`, or with `stop` when their cluster
-//! is down, and checks the promises after each move. The other mirror must take its turn by itself.
+//! The simulated operator of a pair of mirrors. It moves the applications with `switch`, or with
+//! `stop` when their cluster is down, and checks truemirror's guarantees after each move. The
+//! reverse mirror must then start replicating automatically.
 
 use std::time::Duration;
 
@@ -32,8 +33,8 @@ enum Victim {
     Source,
 }
 
-/// True if the switch was refused or given up. After other failures of the command it may still
-/// run.
+/// True if the switch was rejected or aborted. After any other failure of the command, it may still
+/// be running.
 fn has_given_up(outcome: &Outcome) -> bool {
     outcome
         .errors
@@ -76,17 +77,17 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The mirror whose turn it is.
+    /// The mirror that currently replicates.
     fn copying(&self) -> &'w Mirror {
         &self.world.mirrors[self.active]
     }
 
-    /// The mirror whose turn it is not.
+    /// The mirror that is currently idle.
     fn standby(&self) -> &'w Mirror {
         &self.world.mirrors[1 - self.active]
     }
 
-    /// The source and the destination of the mirror whose turn it is.
+    /// The source and the destination of the mirror that currently replicates.
     fn clusters(&self) -> BySide<&'w Kafka> {
         let clusters = &self.world.clusters;
         BySide {
@@ -114,7 +115,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The mirror whose turn it is not leaves the active cluster alone, and has raised no alarm.
+    /// The idle mirror leaves the active cluster alone, and has raised no alarm.
     async fn check_standby(&self) {
         let standby = self.standby();
         let active = self.clusters().source;
@@ -173,7 +174,7 @@ impl<'w> Operator<'w> {
         self.world.applications.borrow_mut().start_at(new);
     }
 
-    /// Waits until the mirror has taken its turn, and has caught up.
+    /// Waits until the reverse mirror has started replicating, and has caught up.
     async fn await_turn(&mut self) {
         let mirror = self.copying();
         self.await_mirroring(mirror, &mut Announcements::default())
@@ -193,7 +194,7 @@ impl<'w> Operator<'w> {
         info!("the operator fails over without the source");
         let mirror = self.copying();
         self.surprise_mirror();
-        // Both clusters get other records at the same offsets.
+        // The two clusters get different records at the same offsets.
         let contested_batches = one_of(&[0, 0, 1, 5]);
         self.write_to_first_partition(contested_batches);
         self.world.applications.borrow_mut().crash();
@@ -206,7 +207,7 @@ impl<'w> Operator<'w> {
         self.write_to_first_partition(contested_batches);
         sleep(millis_below(4_000)).await;
 
-        // The operator can read the plan before the processes beside the old source start again.
+        // The operator can read the plan before the processes at the old source's site start again.
         let reads_plan = chance(50);
         self.copying().borrow_mut().is_installed = !reads_plan;
         self.return_sources(&[mirror]).await;
@@ -237,7 +238,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// A switch without a fence, while a producer goes on.
+    /// A switch without a fence, while a producer keeps writing.
     async fn switch_in_vain(&self) {
         info!("the operator switches, and a producer goes on");
         let has_ended = |outcome: &Outcome| outcome.is_done() || has_given_up(outcome);
@@ -252,7 +253,7 @@ impl<'w> Operator<'w> {
         self.judge_chain("after a switch in vain").await;
     }
 
-    /// After a switch that has given up, the source is writable and the mirror is MIRRORING.
+    /// After an aborted switch, the source is writable and the mirror is MIRRORING.
     async fn await_former_state(&self) {
         let source = self.clusters().source;
         self.repeat_until_ok(async || {
@@ -297,12 +298,12 @@ impl<'w> Operator<'w> {
             cluster.state().destroyed.clear();
         }
         self.surprise_mirror();
-        // A topic that appears behind the last listing of a switch stays with the mirror.
+        // A topic that appears after the last listing of a switch stays with the mirror.
         world.may_grow.set(false);
         world.applications.borrow_mut().follow_commits();
         let log_start = world.story.len();
 
-        // Only applications at rest leave the state that the commands have called ready.
+        // A reported readiness is guaranteed to hold only while the applications are stopped.
         let mut readiness = None;
         if victim.is_none() && chance(60) {
             self.stop_applications();
@@ -389,7 +390,7 @@ impl<'w> Operator<'w> {
 
             self.consume_backlogs(&ended);
 
-            // A long transaction can refuse a switch again and again.
+            // A long transaction can block a switch again and again.
             failures += 1;
             if failures == 3 {
                 self.stop_applications();
@@ -482,7 +483,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The promises of the exit code 0.
+    /// Checks what exit code 0 of a switch guarantees.
     fn check_switched(&self) {
         // A request of a killed process or of a broken connection can be under way. The stop then
         // writes a control record.
@@ -507,8 +508,8 @@ impl<'w> Operator<'w> {
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
     }
 
-    /// A producer writes to the old cluster, where the way back has nothing to append. `describe`
-    /// must name it.
+    /// A producer writes to the old cluster, where the reverse mirror has nothing to append.
+    /// `describe` must report it.
     async fn forget_producer(&self) {
         let world = self.world;
         let old = self.clusters().destination;
@@ -546,7 +547,7 @@ impl<'w> Operator<'w> {
                     return Ok(());
                 }
             }
-            // Records before the first look of the watch raise no alarm.
+            // Records written before the watch's first check raise no alarm.
             write();
             Err(format!("a forgotten producer is not named: {alarmed:?}"))
         })

@@ -1,5 +1,8 @@
-//! The disasters in the life of a pair: deaths, split sites, a lost state topic and a release by
-//! hand. The next one can come before the pair has recovered.
+//! The disasters in the long-running simulation of a pair: a cluster fails, the network between the
+//! sites is partitioned, a state topic is lost, or an operator makes the standby writable without
+//! truemirror. The next one can strike before the pair has recovered.
+//!
+//! The *main* cluster is the one on which new topics are created.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use crate::kafka::{APPLICATIONS, Configs};
 use crate::network::{self, Cut};
 
 impl Life<'_> {
-    /// The cluster of the new topics dies. Its replacement may die too before it returns.
+    /// The main cluster fails. The cluster that takes over may fail too before it returns.
     pub(super) async fn lose_main_cluster(&mut self) {
         let mut dead = self.main;
         if chance(40) {
@@ -38,7 +41,7 @@ impl Life<'_> {
         if chance(15) && self.has_one_side() {
             self.lose_state_topic(self.main);
         }
-        // The brokers apply their retention before truemirror runs beside them.
+        // The brokers apply their retention before truemirror runs at that site again.
         if chance(50) {
             for name in Vec::from_iter(self.used.keys().copied()) {
                 self.apply_retention(name, dead);
@@ -47,7 +50,7 @@ impl Life<'_> {
         self.revive(dead).await;
     }
 
-    /// The cluster of the new topics gets a partition or a topic with records that no mirror sees.
+    /// The main cluster gets a partition or a topic with records that no mirror sees.
     fn grow_at_last_moment(&mut self) {
         let side = self.main;
         let cluster = &self.world.clusters[side];
@@ -66,7 +69,7 @@ impl Life<'_> {
         self.produce(&partition, side);
     }
 
-    /// Somebody deletes the state topic while no process runs beside it.
+    /// Someone deletes the state topic while no process runs at its site.
     pub(super) fn lose_state_topic(&self, side: usize) {
         info!(side, "a cluster loses its state topic");
         self.world.mirrors[1 - side].borrow_mut().kill_all();
@@ -115,13 +118,13 @@ impl Life<'_> {
         network::change(BTreeMap::clear);
     }
 
-    /// The last resort of the runbook: the active cluster is dead, and no process runs beside the
-    /// standby.
+    /// The runbook's last resort: the active cluster is down, and no process runs at the standby's
+    /// site.
     pub(super) async fn release_by_hand(&mut self) {
         let dead = self.main;
         let to = 1 - self.main;
         self.settle().await;
-        // The processes read the end of the last hold.
+        // Let the processes read that the last config overrides were applied.
         sleep(millis_below(1_000) + super::super::POLL_PAUSE * 4).await;
         self.settle().await;
 
@@ -153,7 +156,8 @@ impl Life<'_> {
         pause().await;
     }
 
-    /// The processes beside the cluster may have lived on, with their view of the other site.
+    /// The processes at the cluster's site may have kept running, with their view of the other
+    /// site.
     pub(super) async fn revive(&self, side: usize) {
         if chance(60) {
             self.world.mirrors[1 - side].borrow_mut().kill_all();
@@ -175,8 +179,7 @@ impl Life<'_> {
             .repeat_command(&self.world.mirrors[1 - to], &words, has_ended)
             .await;
 
-        // A cluster that was built anew may have no topic yet. The applications then stay where
-        // they are.
+        // A rebuilt cluster may have no topic yet. The applications then stay where they are.
         if !has_stopped(&outcome) {
             let state = self.world.clusters[to].state();
             let has_topic = self
@@ -220,7 +223,7 @@ impl Life<'_> {
             used.take(cluster, name, to);
             // The mirror may not have seen the topic's configs before the disaster.
             used.retention_ms = retention_ms(cluster, name);
-            // The last changes of rights may not have arrived.
+            // The last ACL changes may not have been synced.
             used.rights.clear();
         }
 

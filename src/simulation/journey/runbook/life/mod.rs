@@ -1,9 +1,10 @@
-//! The ordinary life of a pair: administrators, deployment tools and forgotten jobs change both
-//! clusters between the switches.
+//! A long-running simulation of a pair of mirrors in everyday operation. Between switches,
+//! administrators, deployment tools and forgotten jobs make random changes on both clusters, and
+//! the operator does only what `status` advises. A `side` is the index of a cluster.
 //!
-//! [`Life::check`] has the law. No acknowledged record disappears through an act or a remedy of
-//! truemirror, unless it is in a rescue topic or the active cluster's own retention has removed it.
-//! And no record leaves the cluster of the applications.
+//! [`Life::check`] has the invariant. No action or remedy of truemirror makes an acknowledged
+//! record disappear, unless it is in a rescue topic or the active cluster's own retention has
+//! removed it. And no record is ever removed from the cluster that the applications use.
 
 mod disasters;
 mod retention;
@@ -35,7 +36,7 @@ struct Used {
     /// The records that the first partition had when the applications came, and the records that
     /// the applications have written since.
     records: RefCell<Numbers>,
-    /// Readers, and whether they have their right.
+    /// The Read ACLs of consumers, and whether each is currently granted.
     rights: BTreeMap<AclRule, bool>,
     /// The records of the first partition that the retention of a standby has removed, with their
     /// offsets. The other cluster must keep them.
@@ -74,7 +75,7 @@ struct Life<'w> {
     /// The cluster of new topics: that of all topics, or else that of the last command for all.
     main: usize,
     steps: usize,
-    /// The paths of the processes can be cut.
+    /// The network paths of the processes can fail.
     has_network: bool,
     /// The remedies that the operator has followed in this step.
     attempts: Attempts,
@@ -85,8 +86,8 @@ pub(in crate::journey) async fn live(world: &World) {
     if has_network {
         network::start();
     }
-    // Two files do not say which cluster is active at the first start. Then the first records do,
-    // so they come before the start.
+    // With one configuration file per site, neither says which cluster is active at the first
+    // start. The first records decide then, so they are written before the start.
     let has_one_file = chance(50);
     let keep_deleted = chance(50).then_some(Duration::from_secs(20));
     for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
@@ -174,8 +175,8 @@ impl<'w> Life<'w> {
         }
     }
 
-    /// For a while, the files of the two sites select different topics. No remedy may need a topic
-    /// that its mirror does not select.
+    /// For a while, the configurations of the two sites select different topics. No remedy may need
+    /// a topic that its mirror does not select.
     async fn narrow_selection(&self) {
         let mirror = &self.world.mirrors[below(2)];
         mirror
@@ -348,8 +349,8 @@ impl<'w> Life<'w> {
         self.write(name, side);
     }
 
-    /// Only the standby may refuse. At the active side, the group with the name of the topic reads
-    /// the record.
+    /// Only the standby may deny the write. On the active cluster, the group named after the topic
+    /// reads the record.
     fn write(&self, name: &str, side: usize) {
         let cluster = &self.world.clusters[side];
         let partition = TopicPartition::new(name, 0);
@@ -442,7 +443,8 @@ impl<'w> Life<'w> {
             .await;
     }
 
-    /// Moves one topic or all topics. Exit code 0 must mean that their applications can go on.
+    /// Switches one topic or all topics. Exit code 0 must mean that their applications can
+    /// continue.
     async fn switch(&mut self, only: Option<&str>, to: usize) {
         let is_moved =
             |name: &str, used: &Used| used.side != to && only.is_none_or(|only| only == name);

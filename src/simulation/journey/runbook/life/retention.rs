@@ -1,5 +1,6 @@
-//! The retention of either cluster in the life of a pair. Only the active cluster's retention gives
-//! records up.
+//! Applies topic retention on either cluster in the long-running simulation of a pair, and tracks
+//! which records may then disappear. Only the active cluster's retention releases a record; if the
+//! standby's removes one, the other cluster must keep it.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ pub(super) fn retention_ms(cluster: &Kafka, name: &str) -> u64 {
 }
 
 impl Life<'_> {
-    /// A cluster removes the first records of a topic, if the configs in force allow it.
+    /// A cluster removes the oldest records of a topic, if its effective configs allow it.
     pub(super) fn apply_retention(&mut self, name: &str, side: usize) {
         self.apply_retention_up_to(name, side, offset_between);
     }

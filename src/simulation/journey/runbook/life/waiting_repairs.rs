@@ -1,4 +1,6 @@
-//! Repairs that wait for approval for longer than the retention of either cluster.
+//! Simulated scenarios in which the repair of a diverged topic waits for an operator's approval for
+//! longer than the retention of either cluster. The records that only the standby has must still
+//! not be lost.
 
 use std::time::Duration;
 
