@@ -1,5 +1,5 @@
-//! Tests of the test harness itself: what it says about clusters, connections and equality must be
-//! true.
+//! Tests the test harness itself: its clusters, its fault-injecting proxy, and the checker that
+//! compares two topics. All other tests rely on what these report.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 
 #[tokio::test]
-async fn equal_content_is_equal_for_all_codecs_and_odd_records() {
+async fn the_checker_accepts_equal_topics_with_all_codecs_and_unusual_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("equal");
     for cluster in [source, destination] {
         cluster.create_topic(&topic, 2, 1, &[]).await;
         for (number, codec) in CODECS.into_iter().enumerate() {
-            // Idempotent: else a batch that is refused once comes behind the next one.
+            // Without idempotence, a retried batch would land after the next one.
             let options = ProducerOptions::default().codec(codec).idempotent();
             let producer = Producer::new(&cluster.bootstrap(), &options).await;
             let mut content = odd_records(number as u64);
@@ -64,7 +64,7 @@ async fn equal_content_is_equal_for_all_codecs_and_odd_records() {
 }
 
 #[tokio::test]
-async fn null_and_empty_survive_the_way_through_librdkafka() {
+async fn null_and_empty_fields_survive_a_round_trip_through_librdkafka() {
     let (source, _) = shared_pair().await;
     let topic = unique("null");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -96,7 +96,7 @@ async fn null_and_empty_survive_the_way_through_librdkafka() {
 }
 
 #[tokio::test]
-async fn every_single_difference_is_found() {
+async fn the_checker_finds_every_kind_of_difference() {
     let (source, destination) = shared_pair().await;
     let base = TestRecord {
         headers: vec![("h".into(), Some(b"1".to_vec())), ("h".into(), None)],
@@ -174,7 +174,7 @@ async fn every_single_difference_is_found() {
 }
 
 #[tokio::test]
-async fn aborted_records_are_not_expected_and_the_end_is_the_last_stable_offset() {
+async fn the_checker_ignores_aborted_records_and_ends_at_the_last_stable_offset() {
     let (source, destination) = shared_pair().await;
     let topic = unique("transactions");
     for cluster in [source, destination] {
@@ -219,7 +219,7 @@ async fn aborted_records_are_not_expected_and_the_end_is_the_last_stable_offset(
 }
 
 #[tokio::test]
-async fn configs_batches_tools_and_load() {
+async fn the_helpers_for_configs_batches_load_and_kafka_tools_work() {
     let (source, destination) = shared_pair().await;
     let topic = unique("admin");
     source
@@ -333,7 +333,7 @@ mod long {
     }
 
     #[tokio::test]
-    async fn many_records_are_compared_in_time() {
+    async fn the_checker_compares_many_records_within_its_deadline() {
         let (source, _) = shared_pair().await;
         let topic = unique("many");
         source.create_topic(&topic, 4, 1, &[]).await;
@@ -360,7 +360,7 @@ mod long {
     }
 
     #[tokio::test]
-    async fn the_proxy_spoils_what_it_is_asked_to() {
+    async fn the_proxy_injects_the_requested_faults() {
         let cluster = KafkaCluster::start(ClusterOptions::new("proxy").proxied()).await;
         let topic = unique("proxy");
         cluster.create_topic(&topic, 1, 1, &[]).await;
@@ -374,7 +374,7 @@ mod long {
         let producer = Producer::new(&cluster.bootstrap(), &options).await;
         let one = [TestRecord::new("k", "v")];
         assert_eq!(producer.produce(&topic, 0, &one).await, [0]);
-        // One, or more if the broker was slow or refused it at first.
+        // There can be more than one if the broker was slow or rejected the first.
         let requests = proxy.requests(PRODUCE);
         assert!(requests >= 1, "{:?}", proxy.all_requests());
         assert!(proxy.requests(METADATA) >= 1);
@@ -387,8 +387,8 @@ mod long {
         producer.produce(&topic, 0, &one).await;
         assert!(begin.elapsed() >= delay, "{:?}", begin.elapsed());
 
-        // The broker appends, the answer is lost in three ways; the idempotent retry must not
-        // append again.
+        // The broker appends, but its response is lost in one of three ways. The idempotent retry
+        // must not append again.
         for action in [Action::CutAnswer, Action::SwallowAnswer, Action::Stall] {
             let before = proxy.applied();
             let requests = proxy.requests(PRODUCE);
@@ -405,8 +405,7 @@ mod long {
         proxy.add(Rule::on(PRODUCE, Action::CutRequest).times(2));
         producer.produce(&topic, 0, &one).await;
 
-        // The first answer says NOT_LEADER_OR_FOLLOWER (6) in place of what the broker says, which
-        // had appended already.
+        // The broker has appended, but the first response is changed to NOT_LEADER_OR_FOLLOWER (6).
         let spoil = Arc::new(|_key: i16, version: i16, frame: &mut Vec<u8>| {
             let before_error_code = produce_error_at(version, frame);
             frame[before_error_code..before_error_code + 2].copy_from_slice(&6_i16.to_be_bytes());
@@ -419,8 +418,8 @@ mod long {
         let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
         assert_eq!(seen, end + 1, "the retry was a duplicate");
 
-        // An answer by the proxy itself, the correlation id and no body: the client sees it, the
-        // broker sees nothing.
+        // The proxy itself responds, with the correlation id and no body. The broker never sees the
+        // request.
         let plain = Producer::new(&cluster.bootstrap(), &ProducerOptions::default()).await;
         let itself = Arc::new(|request: &[u8]| Some(request[4..8].to_vec()));
         proxy.add(Rule::on(PRODUCE, Action::AnswerItself(itself)).once());
@@ -494,8 +493,9 @@ mod long {
     }
 }
 
-/// Where the error code of the only partition lies in a Produce answer with one topic: behind
-/// correlation id, the header's tags and array, name, array, index, each compact from version 9 on.
+/// Returns the position of the error code in a Produce response with one topic and one partition.
+/// It follows the correlation id, the header's tags, the topic array, the name, the partition array
+/// and the index. These are compact from version 9 on.
 fn produce_error_at(version: i16, frame: &[u8]) -> usize {
     if version >= 9 {
         let name = usize::from(frame[6]) - 1;
@@ -507,7 +507,7 @@ fn produce_error_at(version: i16, frame: &[u8]) -> usize {
 }
 
 #[test]
-fn series_of_a_metrics_text_are_picked_by_name_and_labels() {
+fn metric_series_are_selected_by_name_and_labels() {
     let text =
         "# HELP a b\na{x=\"1\",yx=\"2\"} 3\na{x=\"2\"} 4.5\nab 7\na_total{x=\"1\"} 9\nplain 1e3\n";
     type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a [f64]);
@@ -535,7 +535,7 @@ fn is_alive(pid: u32) -> bool {
 }
 
 #[tokio::test]
-async fn the_judge_of_the_fault_report_finds_planted_damage_with_python() {
+async fn the_checker_of_the_fault_report_finds_planted_damage_with_python() {
     let (cluster, _) = shared_pair().await;
     let name = unique("planted");
     for topic in ["orders", "payments", "accounts", "invoices"] {

@@ -1,6 +1,6 @@
-//! The protocol, on real Kafka behind proxies: version negotiation, fetch sessions, followers,
-//! throttling, moved leaders, idle and mute connections, changed addresses. The clusters belong to
-//! this file.
+//! Tests how truemirror handles the Kafka protocol: version negotiation, fetch sessions, lagging
+//! followers, throttling, leader changes, idle or unresponsive connections, and changed broker
+//! addresses. The tests use dedicated clusters, most of them behind proxies that inject faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::support::settings::Settings;
 use crate::support::status::{Progress, is_in, scaled, wait_mirrored};
 use crate::support::steps::end_of;
 
-/// Two clusters of two brokers each, behind proxies, which a test has for itself. Node 1 is also
-/// the controller.
+/// Borrows two clusters for the exclusive use of one test. Each has two brokers behind proxies, and
+/// node 1 is also the controller.
 pub(crate) async fn proxied_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let two = |name| {
@@ -41,7 +41,7 @@ pub(crate) async fn proxied_pair() -> LentPair {
 
 fn start(source: &str, destination: &KafkaCluster, topic: &str, request_timeout: &str) -> Daemon {
     let text = config(source, &destination.bootstrap(), &[topic], "");
-    // Where time goes after an outage is seen at this level only.
+    // Only this log level shows where the time goes after an outage.
     let level = [(
         "RUST_LOG",
         "info,truemirror::mirror=debug,truemirror::kafka=debug",
@@ -73,7 +73,7 @@ async fn assert_never_failed(daemon: &mut Daemon) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
+async fn api_versions_is_retried_after_an_unsupported_version_response() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -99,8 +99,8 @@ async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
     for (cluster, before) in [source, destination].into_iter().zip(before) {
         let proxy = cluster.proxy();
         assert!(proxy.applied() > before);
-        // Only a connection that was told so asks in the version that was named, and all that is
-        // done is done over such.
+        // Version 3 is only used on a connection that received this response, so such connections
+        // have carried all the traffic.
         assert!(proxy.requests_in(API_VERSIONS, 3) > 0);
         assert_eq!(proxy.requests_in(API_VERSIONS, 0), 0);
     }
@@ -108,13 +108,13 @@ async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_fetch_session_is_made_anew() {
+async fn a_lost_fetch_session_is_recreated() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
-    // Both on the broker that is restarted; the other one has the controller.
+    // Put both partitions on the broker that will be restarted. The other one is the controller.
     for partition in 0..2 {
         source.reassign(&topic, partition, &[2]).await;
     }
@@ -143,7 +143,7 @@ async fn a_lost_fetch_session_is_made_anew() {
     load.stop().await;
     arrives(source, destination, &topic).await;
     assert_never_failed(&mut daemon).await;
-    // The level, and not part of the name of an error.
+    // The spaces match the log level, not a part of an error name.
     let errors = daemon.log_lines_with(&[" ERROR "]);
     assert!(errors.is_empty(), "{errors:#?}");
 }
@@ -156,7 +156,7 @@ async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
         .await;
 }
 
-/// Waits until so many records of a topic were mirrored by this start of the daemon.
+/// Waits until the daemon has mirrored `count` records of the topic since it was last started.
 async fn mirrored_beyond(daemon: &mut Daemon, topic: &str, count: u64) {
     eventually!(
         "records mirrored",
@@ -171,7 +171,7 @@ async fn mirrored_beyond(daemon: &mut Daemon, topic: &str, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_mislead() {
+async fn mirroring_survives_a_lagging_follower_and_a_preferred_read_replica() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -202,7 +202,7 @@ async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_misl
         extra: vec![("acks".into(), "1".into())],
         ..ProducerOptions::default()
     };
-    // Only the broker that runs: the other one accepts and never answers.
+    // Use only the running broker. The paused one accepts connections but never responds.
     let alive = source.internal_address(1).to_string();
     let producer = Producer::new(&alive, &options).await;
     producer.produce(&topic, 0, &records(3, 100)).await;
@@ -221,13 +221,13 @@ async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_misl
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn throttling_is_waited_for_and_shown() {
+async fn fetch_throttling_is_respected_and_reported() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
-    // So little that a slow machine is throttled too.
+    // The quota is low enough to throttle even a slow machine.
     let (quota, bytes) = scaled((100_000.0, 2_000_000), (50_000.0, 5_000_000));
     let content: Vec<TestRecord> = (0..bytes / 10_000)
         .map(|n| TestRecord {
@@ -283,7 +283,7 @@ async fn set_fetch_quota(cluster: &KafkaCluster, bytes_per_second: Option<f64>) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn null_records_are_no_data() {
+async fn null_records_in_a_fetch_response_are_treated_as_empty() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -320,7 +320,7 @@ async fn null_records_are_no_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leaders_that_move_all_the_time_are_followed_on_both_sides() {
+async fn mirroring_follows_constant_leader_changes_on_both_clusters() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -354,7 +354,8 @@ async fn leaders_that_move_all_the_time_are_followed_on_both_sides() {
     arrives(source, destination, &topic).await;
     assert_never_failed(&mut daemon).await;
     let longest = progress.longest.values().max().unwrap();
-    // Shorter than any time limit of a request; how soon it is, is not tested beside others.
+    // This is shorter than any request timeout. Exact latency cannot be tested in parallel with
+    // other tests.
     assert!(*longest < Duration::from_secs(15), "{progress:?}");
 }
 
@@ -362,8 +363,8 @@ async fn leaders_that_move_all_the_time_are_followed_on_both_sides() {
 mod long {
     use super::*;
 
-    /// The same without proxies, so that ports can change; brokers close connections that are idle
-    /// for 3 s.
+    /// Like `proxied_pair`, but without proxies, so that ports can change. The brokers close
+    /// connections that have been idle for 3 s.
     async fn plain_pair() -> LentPair {
         static KIND: Kind<2> = Kind::new(1);
         let idle = ("connections.max.idle.ms", "3000");
@@ -380,7 +381,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn connections_that_brokers_close_for_idleness_are_made_again_without_noise() {
+    async fn idle_connections_closed_by_the_broker_are_reopened_without_warnings() {
         let lent = plain_pair().await;
         let source = lent.source;
         let destination = lent.destination;
@@ -399,7 +400,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_cluster_that_accepts_and_never_answers_is_timed_out_shown_and_resumed() {
+    async fn an_unresponsive_cluster_is_reported_and_mirroring_resumes_when_it_recovers() {
         let lent = proxied_pair().await;
         let source = lent.source;
         let destination = lent.destination;
@@ -450,15 +451,15 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn when_all_known_addresses_are_dead_the_bootstrap_server_is_asked_again() {
+    async fn falls_back_to_the_bootstrap_server_when_all_known_brokers_are_unreachable() {
         let lent = plain_pair().await;
         let source = lent.source;
         let destination = lent.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
-        // The name stays and leads to another port: what a load balancer or a changed name record
-        // does.
+        // The bootstrap address stays the same but leads to a new port, as with a load balancer or
+        // a changed DNS record.
         let bootstrap = Proxy::start(BTreeMap::from([(1, port_of_broker_1(source))]));
         let name = format!("localhost:{}", bootstrap.port(1));
         let mut daemon = start(&name, destination, &topic, "5s");

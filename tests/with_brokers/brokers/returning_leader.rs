@@ -1,6 +1,9 @@
-//! The fact about Kafka for which each transaction waits for the followers twice: a leader that has
-//! lost its tail and leads again appends the late requests of its old connections at wrong offsets.
-//! truemirror sends such requests only during an overlap, and must then find the damage.
+//! Demonstrates the Kafka behaviour that makes truemirror wait for the followers twice per mirrored
+//! transaction. If a leader loses leadership, truncates its log and is re-elected, it appends
+//! delayed requests from its old connections at the wrong offsets.
+//!
+//! truemirror only risks this during an *overlap*, when appends around control records wait for the
+//! leader alone. It must then detect the misplaced record afterwards.
 
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
@@ -82,7 +85,7 @@ impl Partition {
         batches.last().map_or(0, |batch| batch.last_offset + 1)
     }
 
-    /// Two clean elections, between which the leader cuts its log to that of a follower.
+    /// Runs two clean elections. Between them, the leader truncates its log to match a follower.
     async fn depose_and_elect_again(&self) {
         let mut brokers = self.cluster.broker_ids().into_iter();
         let follower = brokers.find(|id| *id != self.leader).unwrap();
@@ -157,8 +160,8 @@ mod long {
 
     const WRITE_TXN_MARKERS: i16 = 27;
 
-    /// Large batches in another topic end the waits of the followers, which then get all small
-    /// appends too.
+    /// Produces large batches to another topic. They complete the followers' pending fetches, which
+    /// then return all small appends too.
     struct Replication<'p> {
         partition: &'p Partition,
 
@@ -203,7 +206,8 @@ mod long {
         }
     }
 
-    /// Most holes are wider than the one in front, so their control records cannot stand in for it.
+    /// Most aborted transactions leave a wider hole than the previous one, so a misplaced control
+    /// record cannot pass for a correct one.
     async fn source_with_transactions() -> KafkaCluster {
         let source = KafkaCluster::start(ClusterOptions::new("transactions")).await;
         source.create_topic(TOPIC, 1, 1, &[]).await;
@@ -222,7 +226,8 @@ mod long {
         source
     }
 
-    /// Takes the next request for a control record off its way, and returns its frame.
+    /// Intercepts the next WriteTxnMarkers request before it reaches the broker, and returns its
+    /// frame.
     async fn intercept_control_record(cluster: &KafkaCluster) -> Vec<u8> {
         let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
         let intercept = move |frame: &[u8]| {
@@ -293,7 +298,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_late_request_takes_the_offset_that_the_leader_has_lost() {
+    async fn a_reelected_leader_appends_a_delayed_request_at_a_truncated_offset() {
         let partition = Partition::start().await;
         let mut for_batches = partition.connect().await;
         let mut for_control_records = partition.connect().await;

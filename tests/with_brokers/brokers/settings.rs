@@ -1,5 +1,6 @@
-//! Clusters with tiered storage, tight quotas, self-signed certificates, old rules for rights, or
-//! very many keys.
+//! Tests mirroring with unusual clusters: disabled topic deletion, tiered storage, tight quotas,
+//! self-signed certificates, the ACL requirements of older brokers, and compacted topics with very
+//! many keys.
 
 /// For `tests/run full`: each test starts a cluster or takes a minute.
 mod long {
@@ -38,7 +39,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn check_names_brokers_that_forbid_the_deletion_of_a_repair() {
+    async fn check_fails_if_a_repair_would_need_topic_deletion_and_it_is_disabled() {
         let (source, _) = shared_pair().await;
         let options = ClusterOptions::new("no-deletion").with("delete.topic.enable", "false");
         let destination = KafkaCluster::start(options).await;
@@ -66,7 +67,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn late_reads_of_tiered_storage_lose_no_record() {
+    async fn slow_reads_from_tiered_storage_lose_no_records() {
         let (_, destination) = shared_pair().await;
         let directory = tempfile::tempdir().unwrap();
         let options =
@@ -95,14 +96,14 @@ mod long {
         daemon
             .wait_until("the copy waits or is complete", has_asked)
             .await;
-        // On a busy machine no read is in time, also for the checker.
+        // On a busy machine every remote read would time out, including those of the checker.
         let patient = [("remote.fetch.max.wait.ms", Some("10000"))];
         source.alter_config(&ConfigOf::Broker(1), &patient).await;
         assert_copied(&daemon, source, destination, &topic).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_throttle_of_more_than_a_minute_repeats_no_append() {
+    async fn throttling_for_over_a_minute_does_not_cause_appends_to_be_retried() {
         let lent = proxied_pair().await;
         let source = lent.source;
         let destination = lent.destination;
@@ -127,7 +128,7 @@ mod long {
             )
         };
         quota(Some(10_000.0)).await;
-        // The quota of 80 s, in a window of 10 s.
+        // This record uses 80 s worth of quota, and the quota window is 10 s.
         produce(
             source,
             &topic,
@@ -231,7 +232,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn logs_with_too_many_keys_on_one_side_are_not_called_equal() {
+    async fn logs_with_too_many_keys_to_compare_are_not_reported_as_equal() {
         // The comparison remembers a million keys.
         const KEYS: usize = 1_000_001;
         let (source, destination) = shared_pair().await;

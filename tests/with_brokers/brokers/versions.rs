@@ -1,5 +1,6 @@
-//! One mirror from and to each Kafka that people still run: records, groups, configs, operations.
-//! Details are tested with the newest only.
+//! Mirrors from and to each Kafka version that is still in common use, covering records, consumer
+//! offsets, topic configs and operator commands. Edge cases are tested only with the newest
+//! version.
 
 use crate::eventually;
 use crate::support::checker::{CheckOptions, assert_equal};
@@ -26,7 +27,7 @@ const VERSIONS: [(&str, bool); 6] = [
 async fn older_brokers_are_mirrored_from_and_to() {
     for (version, has_zookeeper) in &VERSIONS[..scaled(1, VERSIONS.len())] {
         eprintln!("Kafka {version}");
-        // Nor has a busy broker room for one more fetch session.
+        // Also simulate a busy broker that has no room for another fetch session.
         let options = ClusterOptions::version("older", version)
             .with("max.incremental.fetch.session.cache.slots", "0");
         both_ways(match has_zookeeper {
@@ -118,10 +119,10 @@ mod long {
     use crate::support::operate::done;
     use crate::support::steps::{arrives, end, restart, wait_in};
 
-    /// At the upgrade, the old cluster is active for one topic, is the standby of another, and has
-    /// not learned of the failover of a third.
+    /// When the old cluster is upgraded, it is active for one topic, is the standby for another,
+    /// and has not yet learned that a third has failed over.
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_pair_goes_on_when_an_upgrade_gives_the_topics_their_first_ids() {
+    async fn a_pair_keeps_mirroring_when_a_broker_upgrade_introduces_topic_ids() {
         const PROTOCOL: &str = "inter.broker.protocol.version";
         let (_, new) = shared_pair().await;
         let options = ClusterOptions::version("first-ids", "2.8.2").with_zookeeper();
@@ -190,10 +191,10 @@ mod long {
         both_ways(options.with("inter.broker.protocol.version", "2.7")).await;
     }
 
-    /// Only the controller creates topics there, and the group does not tell a restarted member
-    /// that it leads.
+    /// In that version only the controller creates topics, and the group coordinator does not tell
+    /// a restarted member that it is the group leader.
     #[tokio::test(flavor = "multi_thread")]
-    async fn new_topics_reach_the_oldest_kafka_after_a_restart() {
+    async fn new_topics_are_mirrored_to_the_oldest_kafka_version_after_a_restart() {
         let (source, _) = shared_pair().await;
         let old = KafkaCluster::start(ClusterOptions {
             brokers: 2,

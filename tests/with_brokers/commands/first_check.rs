@@ -1,4 +1,5 @@
-//! `check`, `plan` and `verify` with the file of a pair that has never run.
+//! Tests `check`, `plan` and `verify` on first use: with the configuration file of a pair (two
+//! mirrors in opposite directions) that has never run.
 
 use tempfile::NamedTempFile;
 
@@ -9,7 +10,7 @@ use crate::support::process::free_port;
 use crate::support::security::{PASSWORD, secret_file};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_check_of_a_pair_names_each_fault_once_and_ends_with_the_next_step() {
+async fn the_first_check_reports_each_problem_once_and_ends_with_the_next_step() {
     let pair = login_pair().await;
     let name = unique("first-check");
     pair.source.create_topic(&name, 1, 1, &[]).await;

@@ -1,4 +1,5 @@
-//! `truemirror init --from`: from the files of MirrorMaker 2 to a mirror that has passed a drill.
+//! Tests `truemirror init --from`, which converts MirrorMaker 2 configuration files into a
+//! truemirror configuration. The last test goes on to run the mirror and a failover drill.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +23,7 @@ async fn import(directory: &Path, properties: &str) -> (PathBuf, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_without_an_equivalent_and_existing_copies_are_named() {
+async fn import_reports_unsupported_settings_and_existing_destination_topics() {
     let (source, destination) = shared_pair().await;
     let [equal, shifted, renamed] = ["mm2-equal", "mm2-shifted", "mm2-renamed"].map(unique);
     // MirrorMaker 2 keeps the timestamps.
@@ -65,7 +66,7 @@ async fn settings_without_an_equivalent_and_existing_copies_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
+async fn a_pair_does_not_mirror_back_the_prefixed_topics_of_mirrormaker() {
     let (eu, us) = shared_pair().await;
     let topic = unique("mm2-old-copy");
     let old_copy = format!("eu.{topic}");
@@ -124,7 +125,7 @@ async fn written(files: &[&str], arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connectors_in_any_form_become_one_mirror_between_named_clusters() {
+async fn connector_configs_in_any_format_are_merged_into_one_mirror() {
     let orders = include_str!("../../data/imports/connector.json");
     let invoices = include_str!("../../data/imports/standalone.properties");
     let groups = include_str!("../../data/imports/checkpoints.json");
@@ -151,7 +152,7 @@ async fn connectors_in_any_form_become_one_mirror_between_named_clusters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flow_gives_its_own_alias_and_start_and_two_flows_give_a_pair() {
+async fn import_keeps_a_flows_alias_and_start_offset_and_turns_two_flows_into_a_pair() {
     let file = include_str!("../../data/imports/both-directions.properties").to_owned()
         + "eu->us.source.cluster.alias = lyon\nus->eu.source.cluster.alias = ohio\n\
            eu.consumer.auto.offset.reset = latest\neu->us.topics = .*mm2-two-flows\n";

@@ -1,4 +1,6 @@
-//! The files in `tests/data/imports`, each with its right result.
+//! Imports the sample MirrorMaker 2 and client configurations in `tests/data/imports` with
+//! `truemirror init`, and checks what `init` and `check` print for each. The active-active sample
+//! is then run in both directions while the processes are killed in turn.
 
 mod long {
     use std::path::{Path, PathBuf};
@@ -43,7 +45,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn each_file_gets_its_result_and_two_active_clusters_survive_kills() {
+    async fn sample_files_import_as_expected_and_active_active_mirroring_survives_kills() {
         let (eu, us) = tokio::join!(
             cluster("imports-eu", "SASL_PLAINTEXT", with_sasl),
             KafkaCluster::start(ClusterOptions::new("imports-us"))

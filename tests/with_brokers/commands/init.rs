@@ -1,5 +1,5 @@
-//! `truemirror init` on real clusters: it finds out how they speak, and its file is all that a
-//! mirror needs.
+//! Tests `truemirror init` against real clusters. It must detect their security protocols, and
+//! write a configuration file that is sufficient to run a mirror.
 
 use std::path::Path;
 use std::process::Output;
@@ -29,8 +29,8 @@ async fn init(file: &Path, arguments: &[&str]) -> Output {
     tokio::time::timeout(HANG, run).await.unwrap().unwrap()
 }
 
-/// The file of `init`, which loads, with ports and names of our own behind it: other tests share the
-/// clusters and this machine.
+/// Checks that the file written by `init` loads, and returns its text with unique ports and names
+/// appended, because other tests share the clusters and this machine.
 pub(crate) fn with_own_names(file: &Path, topic: &str) -> String {
     Config::load(file, None).unwrap_or_else(|faults| panic!("{faults}"));
     let written = std::fs::read_to_string(file).unwrap();
@@ -41,7 +41,7 @@ pub(crate) fn with_own_names(file: &Path, topic: &str) -> String {
     )
 }
 
-/// `check` finds no obstacle in a configuration.
+/// Asserts that `check` finds no blocker in a configuration.
 async fn assert_accepted(config: &str, directory: &TempDir) {
     let file = directory.path().join("checked.toml");
     std::fs::write(&file, config).unwrap();
@@ -49,7 +49,8 @@ async fn assert_accepted(config: &str, directory: &TempDir) {
     assert_eq!(code, Some(0), "{printed}\n{config}");
 }
 
-/// From two addresses to equal copies. Returns the time until the copy had all records.
+/// Runs `init` with two bootstrap addresses and mirrors a topic with the result. Returns the time
+/// until the copy had all records.
 pub(crate) async fn begin() -> Duration {
     let (source, destination) = shared_pair().await;
     let topic = unique("init.begin");
@@ -79,7 +80,7 @@ pub(crate) async fn begin() -> Duration {
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     assert_eq!(daemon.terminate().await.code(), Some(0));
 
-    // A second run keeps the file until it is told otherwise.
+    // A second run does not overwrite the file without `--force`.
     let before = std::fs::read_to_string(&file).unwrap();
     let output = init(&file, &ends).await;
     assert_eq!(output.status.code(), Some(1));
@@ -98,12 +99,12 @@ pub(crate) async fn begin() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn from_two_addresses_to_an_equal_copy() {
+async fn init_needs_only_two_addresses_to_configure_a_working_mirror() {
     eprintln!("from nothing to an equal copy: {:?}", begin().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
+async fn init_detects_tls_and_sasl_and_reports_missing_settings() {
     let secure = tls_pair().await;
     let login = login_pair().await;
     let topic = unique("init-secure");
@@ -149,8 +150,8 @@ async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
     assert_accepted(&with_own_names(&file, &topic), &directory).await;
 }
 
-/// Answers questions at a terminal: waits for each text and types the answer behind it. Prints what
-/// the terminal showed.
+/// A Python script that answers prompts on a terminal: it waits for each prompt and types the
+/// answer. It prints everything that the terminal showed.
 pub(crate) const TYPIST: &str = r#"
 import os, pty, subprocess, sys
 command, pairs = sys.argv[1].split("\x1f"), sys.argv[2:]
@@ -201,7 +202,7 @@ pub(super) async fn typed(file: &Path, answers: &[(&str, &str)]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
+async fn interactive_init_prompts_for_the_required_security_settings_with_python() {
     let secure = tls_pair().await;
     let login = login_pair().await;
     let topic = unique("init-asked");

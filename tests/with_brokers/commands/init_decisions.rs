@@ -1,4 +1,6 @@
-//! `truemirror init` shows its decisions, and sets up the controllers of each site.
+//! Tests the choices that `truemirror init` makes for the user (repair policy, topic selection, ACL
+//! sync) and how it explains them. Also tests how it validates the controller addresses of each
+//! site, which truemirror needs in order to truncate logs.
 
 use std::path::PathBuf;
 
@@ -39,7 +41,7 @@ async fn init(arguments: &str) -> Run {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
+async fn init_of_a_pair_says_what_repairs_delete_and_ends_with_the_next_commands() {
     let run = init("--pair eu,us").await;
     assert_eq!(run.code, Some(0), "{}", run.printed);
 
@@ -93,7 +95,7 @@ async fn a_pair_names_its_removals_and_ends_with_the_next_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_direction_removes_nothing_and_its_way_back_hides_records() {
+async fn a_one_way_config_deletes_nothing_and_its_reverse_keeps_records_out_of_the_log() {
     let (_, us) = shared_pair().await;
     let run = init(&format!(
         "--destination-controllers {} --destination-takeover bind=127.0.0.1:{}",
@@ -115,7 +117,7 @@ async fn one_direction_removes_nothing_and_its_way_back_hides_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controllers_that_cannot_work_are_refused_with_the_cause() {
+async fn unusable_controller_addresses_are_rejected_with_the_cause() {
     let (eu, us) = shared_pair().await;
     let closed = format!("127.0.0.1:{}", free_port());
     let bind = format!("bind={closed}");
@@ -156,7 +158,7 @@ async fn controllers_that_cannot_work_are_refused_with_the_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_is_asked_for_the_controllers_of_each_site_with_python() {
+async fn interactive_init_prompts_for_the_controllers_of_each_site_with_python() {
     let (eu, us) = shared_pair().await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");

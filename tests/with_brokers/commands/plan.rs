@@ -1,4 +1,5 @@
-//! `truemirror plan`: what it says is what `run` does, and it does nothing itself.
+//! Tests `truemirror plan`, the dry run of a configuration. It must list exactly the changes that
+//! `run` would make on the destination, and make none itself.
 
 use std::path::Path;
 
@@ -29,8 +30,8 @@ impl Ran {
         self.json["rows"].as_array().unwrap()
     }
 
-    /// Rows about what has this name, as `action what name: from -> to`; rows without values as if
-    /// these were empty.
+    /// Returns the rows about the named resource, formatted as `action what name: from -> to`.
+    /// Missing values are shown as empty.
     fn of(&self, name: &str) -> Vec<String> {
         let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let rows = self.rows().iter();
@@ -62,8 +63,7 @@ async fn command(config: &Path, arguments: &[&str]) -> (Option<i32>, String, Str
     )
 }
 
-/// Runs the command both ways. The table has to say what the JSON does: every name, with room for
-/// the breaks of its columns.
+/// Runs `plan` once for JSON and once for the table, and checks that the exit codes agree.
 async fn plan(config: &Path) -> Ran {
     let (code, json, errors) = command(config, &["--json"]).await;
     assert_eq!(errors, "");
@@ -86,7 +86,7 @@ async fn group_names(cluster: &KafkaCluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
+async fn plan_lists_every_change_that_run_would_make_and_changes_nothing() {
     let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let prefix = unique("plan");
@@ -127,7 +127,7 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
         .await;
     let plan = plan(file.path()).await;
     let shown = format!("{:#}\n{}", plan.json, plan.table);
-    // One topic has more partitions than the source's.
+    // One topic has more partitions on the destination than on the source.
     assert_eq!(plan.code, Some(1), "{shown}");
     let refused = plan.of(&wide);
     assert_eq!(refused, [format!("refused topic {wide}:  -> ")], "{shown}");
@@ -198,7 +198,7 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
     assert_eq!(rows.count(), plan.rows().len(), "{shown}");
     let changes = format!("changes: {}, blocked or unknown: 1", plan.json["changes"]);
     assert_eq!(plan.table.lines().last(), Some(&*changes), "{shown}");
-    // Nothing of it was done.
+    // None of the planned changes was applied.
     for topic in [&new, &state_topic(&topics)] {
         assert_eq!(
             destination
@@ -219,7 +219,7 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_run_has_done_is_not_planned_again() {
+async fn plan_omits_changes_that_run_has_already_made() {
     let (source, destination) = shared_pair().await;
     let topic = unique("plan-done");
     let group = unique("plan-done-g");
@@ -240,7 +240,7 @@ async fn what_run_has_done_is_not_planned_again() {
     wait_mirrored(&mut daemon, &topic, 1).await;
     wait_offset(destination, &group, &topic, 40).await;
     let file = daemon.config_file();
-    // The other partition may still wait for its hold to be seen.
+    // The other partition may still be waiting for its config overrides to become visible.
     let done = poll_until("nothing is left to do", async || {
         let plan = plan(&file).await;
         if plan.json["changes"] == 0 && plan.json["refused"] == 0 {
@@ -294,7 +294,7 @@ async fn what_run_has_done_is_not_planned_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_that_cannot_be_made_says_why() {
+async fn plan_reports_why_it_cannot_make_a_plan() {
     let (source, destination) = shared_pair().await;
     let from = source.bootstrap();
     let to = destination.bootstrap();
@@ -316,7 +316,8 @@ async fn a_plan_that_cannot_be_made_says_why() {
         let remark = row["remark"].as_str().unwrap();
         assert!(remark.contains(words), "{remark}");
     }
-    // Addresses that the file cannot tell to be the same.
+    // Two different addresses of one cluster, which validating the configuration file cannot
+    // detect.
     let text = config(&to.replace("127.0.0.1", "localhost"), &to, &[&topic], "");
     let same = plan(file_of(&text).path()).await;
     assert_eq!(same.code, Some(1), "{}", same.table);

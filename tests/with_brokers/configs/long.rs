@@ -1,5 +1,7 @@
-//! Each config that deletes, rejects or changes records keeps its effective value when its topic
-//! moves, however the operators have set it.
+//! Tests that the topic configs that delete, reject or change records (retention, compaction, size
+//! and timestamp limits) keep their effective values through a switch, a failover and a failback.
+//! This must hold whether a value is set on the topic, as a static broker default or as a dynamic
+//! one.
 
 use crate::eventually;
 use crate::failback::pairs::{RECREATE, start_pair, wait_standing_by};

@@ -1,4 +1,4 @@
-//! Topics, their configs, and client quotas.
+//! Tests the sync of topics, topic configs and client quotas to the destination.
 
 mod long;
 pub(crate) mod quotas;

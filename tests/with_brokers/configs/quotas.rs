@@ -1,5 +1,6 @@
-//! Client quotas: what is set at the source appears at the destination, and what the destination
-//! has of its own stays.
+//! Tests client quota sync: quotas set on the source are copied to the destination, and quotas that
+//! exist only on the destination are kept. Also tests topic creation under a controller mutation
+//! quota.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +21,8 @@ use crate::support::settings::Settings;
 use crate::support::status::{count, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, stop_and_time};
 
-/// Quotas belong to a whole cluster, and a mirror that copies them copies those of the other tests
-/// as well: one test at a time.
+/// Runs these tests one at a time. Quotas are cluster-wide, so a mirror that syncs them would also
+/// copy those of other tests.
 pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
 
 fn text(text: &str) -> StrBytes {
@@ -86,7 +87,7 @@ pub(crate) async fn wait_quotas(cluster: &KafkaCluster, of: (&str, &str), wanted
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
+async fn source_quotas_are_copied_and_destination_only_quotas_are_kept() {
     let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let topic = unique("quotas");
@@ -117,7 +118,8 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
     let wanted = [("consumer_byte_rate", 2e9), ("producer_byte_rate", 1e9)];
     wait_quotas(destination, user, &wanted).await;
     wait_quotas(destination, client, &[("request_percentage", 1234.5)]).await;
-    // Counted when the answer is there, which brokers may be ahead of.
+    // The metric is incremented when the response arrives, and the brokers may show the quota
+    // earlier.
     poll_until("they are counted", async || {
         let copied = daemon.metric_sum("truemirror_quotas_copied_total", &[]);
         let copied = copied.await;
@@ -139,7 +141,7 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_stop() {
+async fn quotas_are_not_synced_by_default_or_after_mirroring_has_stopped() {
     let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let topic = unique("no-quotas");
@@ -161,7 +163,7 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
     daemon.start_again();
     wait_quotas(destination, before, &[("producer_byte_rate", 1e9)]).await;
     stop_and_time(&mut daemon, &topic, 1).await;
-    // A round that had begun before the stop ends, and then there is none any more.
+    // A sync round that began before the stop may finish, but no further one starts.
     let rounds = async |daemon: &mut Daemon| {
         const ROUND: &str = "truemirror_sync_last_success_timestamp_seconds";
         daemon.metric_sum(ROUND, &[("task", "quotas")]).await
@@ -188,7 +190,7 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
+async fn all_topics_are_created_despite_a_controller_mutation_quota() {
     const TOPICS: usize = 8;
     const PARTITIONS: i32 = 5;
     let _turn = TURN.lock().await;
@@ -199,7 +201,7 @@ async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
         let topic = format!("{prefix}-{number}");
         source.create_topic(&topic, PARTITIONS, 1, &[]).await;
     }
-    // Some 22 partitions at once, and two in each second after that.
+    // This allows a burst of about 22 partitions, and then two per second.
     let of = ("client-id", &*client);
     set_quota(destination, of, "controller_mutation_rate", Some(2.0)).await;
     let topics = format!("{prefix}-.*");

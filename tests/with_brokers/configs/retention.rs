@@ -1,4 +1,5 @@
-//! Retention at the destination: brokers with other defaults, and programs that change it.
+//! Tests the retention of mirrored topics when the destination brokers have different defaults, and
+//! when another program, such as a Kubernetes operator, keeps changing it.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ConfigOf, SOURCE_RETENTION, shared_pair, unique};
@@ -10,7 +11,7 @@ use crate::support::settings::Settings;
 use crate::support::steps::{produce, start, wait_config, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
+async fn a_stopped_topic_gets_the_default_retention_of_the_source() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -40,7 +41,7 @@ async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_retention_that_is_put_back_again_and_again_is_held_and_told_once() {
+async fn repeated_external_retention_changes_are_reverted_and_logged_once() {
     let (source, destination) = shared_pair().await;
     let topic = unique("fought");
     source.create_topic(&topic, 1, 1, &[]).await;

@@ -1,4 +1,5 @@
-//! Tiered copies, with segments that are uploaded on both clusters.
+//! Tests mirroring of topics with tiered storage, where both clusters upload segments to remote
+//! storage.
 
 mod long {
     use crate::eventually;
@@ -61,7 +62,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_tiered_copy_has_holes_follows_the_log_start_and_survives_a_switch_and_a_repair() {
+    async fn a_tiered_topic_is_mirrored_through_log_start_moves_a_switch_and_a_repair() {
         let remote = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let (a, b) = &tokio::join!(
             KafkaCluster::start(tiered_broker("tiered-a", remote[0].path())),

@@ -1,4 +1,9 @@
-//! Topic configs: which follow the source, and which are held, excluded or refused.
+//! Tests topic config sync: which configs follow the source, and what happens to those that are
+//! excluded or that the destination rejects.
+//!
+//! While a topic is mirrored, truemirror *holds* some of its configs at override values (for
+//! example `retention.ms=-1`), so that the destination neither deletes nor rejects records. It
+//! restores the real values when the topic is stopped, which makes it writable.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -55,8 +60,8 @@ pub(crate) async fn set(cluster: &KafkaCluster, topic: &str, entries: &[(&str, O
     cluster.alter_config(&of, entries).await;
 }
 
-/// Sets configs of a mirrored topic by hand, and returns when the daemon has put this key right:
-/// that may be sooner than anybody else has seen it.
+/// Changes configs of a mirrored topic on the destination, and waits until the daemon logs that it
+/// has reverted `key`. That may happen before the change is visible to anyone else.
 async fn set_in_vain(
     daemon: &Daemon,
     destination: &KafkaCluster,
@@ -79,7 +84,7 @@ async fn configs(cluster: &KafkaCluster, topic: &str) -> BTreeMap<String, String
     cluster.describe_config(&of).await
 }
 
-/// Waits until a topic has these values in force.
+/// Waits until a topic has these effective config values.
 pub(crate) async fn wait_has(cluster: &KafkaCluster, topic: &str, wanted: &[(&str, &str)]) {
     poll_until(&format!("{topic} has {wanted:?}"), async || {
         let found = configs(cluster, topic).await;
@@ -108,7 +113,7 @@ async fn operator(daemon: &mut Daemon, command: &str, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_once() {
+async fn a_config_unknown_to_the_destination_is_logged_once_and_blocks_nothing() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -135,7 +140,7 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
         .add(Rule::on(DESCRIBE_CONFIGS, Action::ReplaceAnswer(replace)));
     let mut daemon = start(source, destination, &[&odd, &plain]);
 
-    // It is created, with all the rest, and copied.
+    // The topic is created with its other configs, and is mirrored.
     arrives(source, destination, &[&odd, &plain]).await;
     for topic in [&odd, &plain] {
         wait_has(destination, topic, &[("segment.ms", "7654321")]).await;
@@ -149,14 +154,14 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
         );
     };
     wait_refused(&mut daemon, 1.0).await;
-    // So are changes, of this topic and of the other one.
+    // Config changes are synced too, for both topics.
     set(source, &odd, &[("segment.bytes", Some("1048576"))]).await;
     wait_has(destination, &odd, &[("segment.bytes", "1048576")]).await;
     follows(source, destination, &plain, "8765432").await;
     produce(source, &odd, 0, &records(2, 20)).await;
     arrives(source, destination, &[&odd]).await;
 
-    // It is not asked again and again, once a round has begun that sees what was changed last.
+    // The rejected config is not retried, once a sync round has seen the latest change.
     let rounds = async |daemon: &mut Daemon, more: f64| {
         let rounds = "truemirror_sync_failures_total";
         let before = daemon.metric_sum(rounds, &[("task", "configs")]).await;
@@ -183,7 +188,7 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
         "{shown}"
     );
 
-    // The stop applies the held configs too. The refused config is no longer reported.
+    // The stop also restores the held configs. The rejected config is no longer reported.
     for topic in [&plain, &odd] {
         operator(&mut daemon, "stop", topic).await;
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
@@ -195,7 +200,7 @@ async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_onc
     end(&mut daemon).await;
 }
 
-/// Refuses whatever request names this value, in the name of the topic.
+/// Returns POLICY_VIOLATION for this topic to every request that contains `value`.
 fn refused_value(topic: &str, value: &'static str) -> Action {
     let result = AlterConfigsResourceResponse::default()
         .with_error_code(POLICY_VIOLATION)
@@ -217,7 +222,7 @@ fn refused_value(topic: &str, value: &'static str) -> Action {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics_owner() {
+async fn a_config_rejected_during_a_stop_does_not_cause_later_changes_to_be_reverted() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -243,7 +248,7 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
     wait_has(destination, &topic, &[("compression.type", "gzip")]).await;
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(15));
 
-    // From here on it is its owner's.
+    // From here on the topic belongs to its users, and truemirror must not change it.
     commit(source, &group, &[(&topic, 0, 40)], "").await;
     let by_hand = [("compression.type", "lz4"), ("retention.ms", "5000000")];
     set(
@@ -310,7 +315,7 @@ async fn an_excluded_config_keeps_the_destinations_own_value() {
     let mut daemon = Daemon::start(&text.set_list("mirror.topics.config_exclude", &excluded));
     arrives(source, destination, &[&new, &old]).await;
     for topic in [&new, &old] {
-        // While it is mirrored nothing of it may be deleted or refused.
+        // While the topic is mirrored, the destination must neither delete nor reject its records.
         let held = [
             ("max.message.bytes", "2000000"),
             ("retention.ms", "-1"),
@@ -333,7 +338,7 @@ async fn an_excluded_config_keeps_the_destinations_own_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn configs_follow_the_source_without_a_word_but_for_those_of_another_cluster() {
+async fn configs_are_synced_without_warnings_except_for_cluster_specific_ones() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     let own = [("min.insync.replicas", "2"), ("segment.ms", "7654321")];
@@ -345,7 +350,8 @@ async fn configs_follow_the_source_without_a_word_but_for_those_of_another_clust
     ];
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     wait_has(destination, &topic, &first).await;
-    // Set by hand: what the source does not have goes, what is excluded stays.
+    // Of two manual changes, the config that the source lacks is removed, and the excluded one
+    // stays.
     let by_hand = [
         ("flush.messages", Some("5")),
         ("unclean.leader.election.enable", Some("true")),
@@ -385,7 +391,7 @@ async fn configs_follow_the_source_without_a_word_but_for_those_of_another_clust
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_stopped() {
+async fn source_changes_to_overridden_configs_take_effect_when_the_topic_is_stopped() {
     let (source, destination) = shared_pair().await;
     let topic = unique("held-changes");
     let own = [
@@ -435,7 +441,7 @@ async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_mirrored_one() {
+async fn configs_and_offsets_of_a_recreated_source_topic_are_not_synced_to_the_old_copy() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -453,7 +459,7 @@ async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_m
     arrives(source, destination, &[&topic]).await;
     wait_offset(destination, &group, &topic, 15).await;
 
-    // Listings of all topics lag behind: they have the mirrored one as it was.
+    // Make the Metadata responses for all topics stale, so that they still show the old topic.
     let first = Arc::new(OnceLock::new());
     let seen = Arc::clone(&first);
     let mirrored = topic.clone();
@@ -493,7 +499,7 @@ async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_m
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_and_stopped_topics_are_left_alone() {
+async fn configs_of_paused_and_stopped_topics_are_not_synced() {
     let (source, destination) = shared_pair().await;
     let [live, paused, stopped] =
         ["live", "paused", "stopped"].map(|name| unique(&format!("alone-{name}")));
@@ -509,7 +515,7 @@ async fn paused_and_stopped_topics_are_left_alone() {
     wait_in(&mut daemon, &paused, 0, "PAUSED").await;
     wait_in(&mut daemon, &stopped, 0, "STOPPED").await;
     wait_has(destination, &stopped, &own).await;
-    // From here on it is the destination's.
+    // From here on, the destination's users manage the configs of the stopped topic.
     let by_hand = [
         ("retention.ms", Some("5000000")),
         ("flush.messages", Some("5")),
@@ -519,7 +525,7 @@ async fn paused_and_stopped_topics_are_left_alone() {
         let changes = [("segment.ms", Some("1")), ("retention.ms", Some("6000000"))];
         set(source, topic, &changes).await;
     }
-    // Two rounds at least that began after that.
+    // Wait for at least two sync rounds that began after these changes.
     follows(source, destination, &live, "1111111").await;
     follows(source, destination, &live, "2222222").await;
     let untouched = [

@@ -1,5 +1,9 @@
-//! Topics and their configs on real clusters: what is created, widened, held and refused, and what
-//! `check` says.
+//! Tests the topic reconciler against real clusters: how it creates destination topics, adds
+//! partitions, and rejects topics that cannot be mirrored. The second half tests what
+//! `truemirror check` reports.
+//!
+//! To *hold* a topic is to apply the config overrides that it needs while it is mirrored, such as
+//! `retention.ms=-1`. A topic's *gate* tells its partitions whether it is unheld, held or failed.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -54,7 +58,7 @@ fn cluster(of: &KafkaCluster, side: Side) -> Cluster {
     Cluster::new(ClusterOptions::new(side, servers)).unwrap()
 }
 
-/// A mirror whose source was not asked yet.
+/// Builds the context of a mirror that has not contacted its source yet.
 fn context(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -82,7 +86,8 @@ fn context(
     }
 }
 
-/// A group of its own and a state topic of its own; until they run, nothing is coordinated here.
+/// Creates a group member and coordinators with a unique group and state topic. Nothing is
+/// coordinated until the caller runs them.
 fn coordinators(destination: &KafkaCluster) -> (GroupMember, Coordinators, Handle) {
     let work: Vec<_> = (0..2)
         .map(|partition| Work {
@@ -201,14 +206,14 @@ impl Topics {
         }
     }
 
-    /// Waits for a set that fits.
+    /// Waits for a topic set that satisfies `fits`.
     async fn until(&mut self, what: &str, fits: impl Fn(&TopicSet) -> bool) -> Arc<TopicSet> {
         let found = timeout(HANG, self.sets.wait_for(|set| fits(set))).await;
         let found = found.ok().map(|set| Arc::clone(&set.unwrap()));
         found.unwrap_or_else(|| panic!("{what}: last was {:?}", self.sets.borrow()))
     }
 
-    /// Waits for a topic with a gate that fits.
+    /// Waits until the topic's gate satisfies `fits`.
     async fn gate(&mut self, topic: &str, fits: impl Fn(&TopicGate) -> bool) -> TopicEntry {
         let set = self.until(topic, |set| {
             set.topics.get(topic).is_some_and(|entry| fits(&entry.gate))
@@ -237,7 +242,7 @@ impl Topics {
         }
     }
 
-    /// It must still run, and end when it is told to.
+    /// Stops the reconciler, which must still be running and must exit cleanly.
     async fn end(mut self) {
         self.stop.cancel();
         let ended = timeout(HANG, self.running.join_next()).await.unwrap();
@@ -250,7 +255,7 @@ fn of(topic: &str) -> ConfigOf {
 }
 
 #[tokio::test]
-async fn a_topic_is_created_like_the_sources_and_held_when_asked() {
+async fn a_topic_is_created_with_the_sources_configs_and_gets_overrides_on_request() {
     let (source, destination) = shared_pair().await;
     let topic = unique("created");
     let other = unique("created-not");
@@ -331,7 +336,7 @@ async fn an_excluded_config_is_not_copied_when_the_topic_is_created() {
 }
 
 #[tokio::test]
-async fn an_existing_topic_is_untouched_until_its_hold_is_wanted() {
+async fn an_existing_topic_is_unchanged_until_its_config_overrides_are_requested() {
     let (source, destination) = shared_pair().await;
     let topic = unique("existing");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -354,7 +359,7 @@ async fn an_existing_topic_is_untouched_until_its_hold_is_wanted() {
         after["message.timestamp.after.max.ms"],
         "9223372036854775807"
     );
-    // Asked again when the source takes larger batches now: it looks again.
+    // A second request reads the source again, which now accepts larger batches.
     source
         .alter_config(&of(&topic), &[("max.message.bytes", Some("5000000"))])
         .await;
@@ -368,7 +373,7 @@ async fn an_existing_topic_is_untouched_until_its_hold_is_wanted() {
 }
 
 #[tokio::test]
-async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_another_time() {
+async fn a_non_coordinator_also_notices_a_change_of_the_sources_tombstone_retention() {
     let (source, destination) = shared_pair().await;
     let [changed, same] = ["kept-changed", "kept-same"].map(unique);
     let own = [
@@ -378,7 +383,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
     for topic in [&changed, &same] {
         source.create_topic(topic, 1, 1, &own).await;
     }
-    // This process was told so when the topics were held, and coordinates nothing.
+    // This process coordinates nothing. It learned these values when the topics were held.
     let held = |seconds| TopicEntry {
         partitions: 1,
         source_topic_id: TopicId::default(),
@@ -411,7 +416,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
         upstream: Upstream::default(),
     };
     running.spawn(configs.run());
-    // It is looked at again and again, and so is the other one.
+    // Both topics are checked repeatedly, but only the changed one is reported.
     for _ in 0..2 {
         let topic = timeout(HANG, asked.recv()).await.unwrap().unwrap();
         assert_eq!(*topic, *changed);
@@ -419,7 +424,7 @@ async fn who_does_not_hold_topics_sees_too_when_the_source_keeps_deletions_for_a
 }
 
 #[tokio::test]
-async fn partitions_follow_the_source_and_a_held_topic_stays_held() {
+async fn partitions_are_added_to_match_the_source_and_config_overrides_are_kept() {
     let (source, destination) = shared_pair().await;
     let topic = unique("grows");
     source.create_topic(&topic, 3, 1, &[]).await;
@@ -434,7 +439,7 @@ async fn partitions_follow_the_source_and_a_held_topic_stays_held() {
 }
 
 #[tokio::test]
-async fn a_destination_with_more_partitions_is_refused_until_they_are_equal() {
+async fn a_destination_topic_with_more_partitions_is_rejected_until_the_counts_match() {
     let (source, destination) = shared_pair().await;
     let topic = unique("wider");
     source.create_topic(&topic, 3, 1, &[]).await;
@@ -447,7 +452,7 @@ async fn a_destination_with_more_partitions_is_refused_until_they_are_equal() {
         "{reason}"
     );
     topics.hold_wanted.send((&*topic).into()).await.unwrap();
-    // Refused once more: it is not held for what was asked before that.
+    // The topic is rejected again. The earlier request must not cause it to be held later.
     grow(source, &topic, 4).await;
     let refused_again = |gate: &TopicGate| matches!(gate, TopicGate::Failed { reason, .. } if reason.contains("has 4"));
     topics.gate(&topic, refused_again).await;
@@ -460,7 +465,7 @@ async fn a_destination_with_more_partitions_is_refused_until_they_are_equal() {
 }
 
 #[tokio::test]
-async fn patterns_mean_whole_names_and_internal_topics_are_never_mirrored() {
+async fn patterns_match_whole_names_and_internal_topics_are_never_mirrored() {
     let (source, destination) = shared_pair().await;
     let orders = unique("orders");
     let longer = format!("{orders}2");
@@ -468,7 +473,7 @@ async fn patterns_mean_whole_names_and_internal_topics_are_never_mirrored() {
     for topic in [&orders, &longer, &in_front] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
-    // As many partitions as the broker gives its own topic of groups.
+    // Use the partition count that the broker itself gives `__consumer_offsets`.
     for (internal, partitions) in [("__consumer_offsets", 3), ("__mirror_state", 1)] {
         source.create_topic(internal, partitions, 1, &[]).await;
     }
@@ -480,7 +485,8 @@ async fn patterns_mean_whole_names_and_internal_topics_are_never_mirrored() {
     let names: Vec<_> = set.await.topics.keys().map(ToString::to_string).collect();
     assert_eq!(names, std::slice::from_ref(&orders));
 
-    // All of them, and only those: an empty topic that came later too.
+    // The pattern selects exactly the matching topics, including an empty one that is created
+    // later.
     let mut all = Topics::start(source, destination, &[&format!(".*{orders}.*"), internal]);
     let set = all.until("three", |set| set.topics.len() >= 3).await;
     let late = format!("{orders}-late");
@@ -501,7 +507,7 @@ async fn patterns_mean_whole_names_and_internal_topics_are_never_mirrored() {
 }
 
 #[tokio::test]
-async fn deleted_and_recreated_topics_are_set_aside_until_the_last_topic_is_lost() {
+async fn deleted_or_recreated_source_topics_are_dropped_but_losing_the_last_one_fails() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("lost");
     let names = ["deleted", "recreated", "last"].map(|name| format!("{prefix}-{name}"));
@@ -531,7 +537,7 @@ async fn deleted_and_recreated_topics_are_set_aside_until_the_last_topic_is_lost
 }
 
 #[tokio::test]
-async fn a_refused_creation_is_said_and_tried_again() {
+async fn a_rejected_topic_creation_is_reported_and_retried() {
     let (source, destination) = shared_pair().await;
     let topic = unique("replicated");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -548,7 +554,7 @@ async fn a_refused_creation_is_said_and_tried_again() {
 }
 
 #[tokio::test]
-async fn a_mirror_of_a_cluster_to_itself_is_refused() {
+async fn mirroring_a_cluster_to_itself_is_rejected() {
     let (source, _) = shared_pair().await;
     let mut topics = Topics::start(source, source, &["never-there"]);
     let ended = timeout(HANG, topics.running.join_next()).await.unwrap();
@@ -559,8 +565,8 @@ async fn a_mirror_of_a_cluster_to_itself_is_refused() {
     assert_eq!(&*cluster_id, source.cluster_id());
 }
 
-/// Runs `check` with one mirror; `topics` are lines of `[mirror.topics]`. Answers with exit code
-/// and both outputs.
+/// Runs `check` with one mirror, whose `[mirror.topics]` table has the lines in `topics`. Returns
+/// the exit code, and stdout and stderr together.
 async fn check(
     source: &str,
     destination: &str,
@@ -584,12 +590,12 @@ async fn check(
 }
 
 #[tokio::test]
-async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
+async fn check_passes_for_two_healthy_clusters_and_changes_nothing() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("checked");
     let there = format!("{prefix}-there");
     let missing = format!("{prefix}-missing");
-    // Neither kind is a hindrance.
+    // Neither compaction nor LogAppendTime blocks mirroring.
     let compacted = [("cleanup.policy", "compact")];
     let stamped = [("message.timestamp.type", "LogAppendTime")];
     source.create_topic(&there, 2, 1, &compacted).await;
@@ -652,7 +658,7 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn check_says_what_makes_a_topic_unfit_for_states_and_a_session_too_long() {
+async fn check_reports_an_unsuitable_state_topic_and_an_excessive_session_timeout() {
     let (source, destination) = shared_pair().await;
     let fit = unique("states");
     let unfit = unique("no-states");
@@ -691,7 +697,7 @@ async fn check_says_what_makes_a_topic_unfit_for_states_and_a_session_too_long()
 }
 
 #[tokio::test]
-async fn check_says_which_addresses_were_tried_and_what_came() {
+async fn check_reports_each_address_that_it_tried_and_why_it_failed() {
     let (source, _) = shared_pair().await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = (silent.local_addr().unwrap(), silent);
@@ -714,7 +720,7 @@ async fn check_says_which_addresses_were_tried_and_what_came() {
 }
 
 #[tokio::test]
-async fn check_names_the_topics_that_cannot_be_mirrored_and_a_cluster_mixed_up() {
+async fn check_reports_topics_that_cannot_be_mirrored_and_identical_clusters() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("hindered");
     let wide = format!("{prefix}-wide");
@@ -752,7 +758,7 @@ async fn check_names_the_topics_that_cannot_be_mirrored_and_a_cluster_mixed_up()
 }
 
 #[tokio::test]
-async fn check_says_what_is_filled_in_front_of_logs_that_begin_above_0() {
+async fn check_reports_the_offsets_to_fill_when_a_source_log_starts_above_0() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("begins");
     let trimmed = format!("{prefix}-trimmed");
@@ -762,8 +768,8 @@ async fn check_says_what_is_filled_in_front_of_logs_that_begin_above_0() {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
     }
-    // A copy that ends below the source's start may be one that was mirrored before; one that
-    // reaches it lacks nothing.
+    // A copy that ends below the source's log start offset may have been mirrored earlier. A copy
+    // that reaches it needs no fillers.
     for (topic, count) in [(&copied, 10), (&whole, 60)] {
         destination.create_topic(topic, 1, 1, &[]).await;
         produce(destination, topic, 0, &records(1, count)).await;
@@ -819,8 +825,9 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
     let own = [("retention.ms", "86400000")];
     destination.create_topic(&topic, 1, 1, &own).await;
     // Kafka's codes: topic 2, group 3, cluster 4; literal 3, allow 3; Read 3, ClusterAction 9,
-    // DescribeConfigs 10. A resource with an ACL is closed to all others. The broker itself needs
-    // ClusterAction, and with it alone nobody makes ACLs: it comes last.
+    // DescribeConfigs 10. Once a resource has an ACL, all other access to it is denied. The broker
+    // itself needs ClusterAction. That ACL comes last, because no more ACLs can be created after
+    // it.
     let us = "User:ANONYMOUS";
     let other = "User:other";
     for (kind, name, principal, operation) in [
@@ -842,7 +849,8 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
         let answer = destination.admin(3, &request).await;
         assert_eq!(answer.results[0].error_code, 0, "{answer:?}");
     }
-    // The broker learns of them a little later, in this order; the last one closes this call to us.
+    // The broker applies the ACLs in order, after a short delay. The last one denies us
+    // DescribeAcls.
     let rules = DescribeAclsRequest::default()
         .with_resource_type_filter(1)
         .with_pattern_type_filter(1)

@@ -1,5 +1,6 @@
-//! A topic that is not compacted any more keeps the holes that one cleaner has left. They are no
-//! difference, in either direction.
+//! Tests a topic whose compaction has been turned off. The log cleaner of one cluster has left
+//! holes (offsets without a record) that the other cluster does not have. They must not count as
+//! divergence, in either direction of mirroring.
 
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
@@ -18,7 +19,7 @@ const CLEANS_AT_ONCE: [(&str, Option<&str>); 2] = [
     ("min.cleanable.dirty.ratio", Some("0.0")),
 ];
 
-/// A mirror that fails at a difference, and copies none of [`CLEANS_AT_ONCE`].
+/// Starts a mirror that fails on divergence and does not sync [`CLEANS_AT_ONCE`].
 fn start(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> Daemon {
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "");
     let excluded = ["segment.ms", "min.cleanable.dirty.ratio"];
@@ -74,13 +75,13 @@ async fn holes_stay_no_difference(old: &KafkaCluster, new: &KafkaCluster, cleane
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_holes_at_the_source_are_no_difference() {
+async fn holes_from_earlier_compaction_on_the_source_are_not_divergence() {
     let (old, new) = shared_pair().await;
     holes_stay_no_difference(old, new, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_holes_at_the_destination_are_no_difference() {
+async fn holes_from_earlier_compaction_on_the_destination_are_not_divergence() {
     let (old, new) = shared_pair().await;
     holes_stay_no_difference(old, new, new).await;
 }

@@ -1,5 +1,6 @@
-//! Topics that exist at the destination: a mirror deletes no stopped topic by itself, and `check`
-//! and `plan` name each deletion.
+//! Tests mirroring into topics that already exist on the destination. A mirror never automatically
+//! deletes a topic that was stopped (made writable for clients), and `check` and `plan` list every
+//! topic that would be deleted.
 
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, start, stop_with_control_record, trim};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_continues_a_log_that_starts_behind_the_control_record_of_the_stop() {
+async fn failback_continues_a_log_that_starts_after_the_stops_control_record() {
     let (old, new) = shared_pair().await;
     let topic = unique("expired");
     old.create_topic(&topic, 1, 1, &[]).await;
@@ -32,7 +33,7 @@ async fn the_way_back_continues_a_log_that_starts_behind_the_control_record_of_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_starts_it_there() {
+async fn another_mirror_does_not_delete_a_stopped_topic_until_an_operator_starts_it() {
     let (source, destination) = shared_pair().await;
     let topic = unique("promoted");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -82,7 +83,7 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
+async fn check_and_plan_list_the_existing_topics_that_would_be_deleted() {
     let (source, destination) = shared_pair().await;
     let empty = unique("existing-empty");
     let other = unique("existing-other");

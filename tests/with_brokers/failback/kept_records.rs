@@ -1,5 +1,9 @@
-//! On real Kafka, a pair keeps the records that only one cluster has: through repairs, log starts,
-//! retention and the commands that `status` prints.
+//! Tests that a pair (two mirrors in opposite directions) never loses records that exist on only
+//! one cluster, whether through a repair, a moved log start offset, retention or a command that
+//! `status` suggests.
+//!
+//! A *repair* removes the records that only the standby has, after saving them in a *rescue topic*.
+//! If the repair is waiting for approval, they are saved right away, in an *early rescue*.
 
 use super::pairs::{RECREATE, start_pair, wait_standing_by, wait_status};
 use super::round_trips::ids;
@@ -49,7 +53,7 @@ impl Pair {
         }
     }
 
-    /// Ends truemirror beside `a` and the copy, so that `b` gets no further record.
+    /// Terminates the process at `a` and pauses mirroring, so that `b` receives no more records.
     async fn cut_off_a(&mut self) {
         end(&mut self.back).await;
         done(&mut self.forth, &["pause", "--mirror", "test", "--all"]).await;
@@ -113,7 +117,7 @@ async fn wait_for_words(daemon: &mut Daemon, words: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repair_in_the_wrong_direction_removes_no_record() {
+async fn failing_over_instead_of_repairing_keeps_the_records_written_to_the_standby() {
     let mut pair = Pair::start("wrong-way", &[]).await;
     let copy = ids(pair.b, &pair.topic).await;
 
@@ -134,7 +138,7 @@ async fn a_repair_in_the_wrong_direction_removes_no_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replay_sends_only_the_rescued_records_that_have_left_their_topic() {
+async fn replay_sends_only_rescued_records_that_are_no_longer_in_their_topic() {
     for expired in [0, 4] {
         let mut pair = Pair::start("rescued-early", &[]).await;
         produce(pair.b, &pair.topic, 0, &records(2, 10)).await;
@@ -164,7 +168,7 @@ async fn a_replay_sends_only_the_rescued_records_that_have_left_their_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
+async fn a_failover_approves_one_repair_but_not_the_removal_of_later_records() {
     let mut pair = Pair::start("permit", &[]).await;
     pair.cut_off_a().await;
     produce(pair.a, &pair.topic, 0, &records(2, 5)).await;
@@ -177,7 +181,7 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
     arrives(pair.b, pair.a, &[&pair.topic]).await;
     let repaired = ids(pair.a, &pair.topic).await;
 
-    // The new record has an offset that the failover had covered.
+    // The new record lands at an offset that the failover's approval had covered.
     produce(pair.a, &pair.topic, 0, &records(3, 1)).await;
     wait_status(&mut pair.back, "approve the repair:").await;
     assert_eq!(ids(pair.a, &pair.topic).await, repaired);
@@ -198,7 +202,7 @@ async fn the_permit_of_a_failover_covers_one_repair_and_no_later_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_that_starts_late_blocks_a_skip_and_never_moves_the_other_log_start() {
+async fn a_standby_missing_old_records_blocks_a_switch_and_keeps_the_other_log_intact() {
     let mut pair = Pair::start("late-standby", &[]).await;
     let topic = pair.topic.clone();
     let group = unique("billing");
@@ -231,7 +235,7 @@ async fn a_standby_that_starts_late_blocks_a_skip_and_never_moves_the_other_log_
     wait_in(&mut pair.forth, &topic, 0, "MIRRORING").await;
     wait_end(pair.b, &topic, 25).await;
 
-    // A switch makes the copy follow the start of its source at once.
+    // A switch makes the copy adopt its source's log start offset immediately.
     done(
         &mut pair.forth,
         &["switch", "--mirror", "test", "--all", "--yes"],
@@ -241,7 +245,7 @@ async fn a_standby_that_starts_late_blocks_a_skip_and_never_moves_the_other_log_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_expire_before_their_rescue_are_a_stored_loss() {
+async fn records_that_expire_before_they_are_rescued_are_reported_as_lost() {
     let mut pair = Pair::start("expired", &[]).await;
     pair.cut_off_a().await;
     produce(pair.a, &pair.topic, 0, &records(2, 10)).await;
@@ -264,7 +268,7 @@ async fn records_that_expire_before_their_rescue_are_a_stored_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_offers_no_deletion_of_partitions_and_topics_from_before_a_disaster() {
+async fn status_never_suggests_deleting_partitions_or_topics_that_were_not_mirrored() {
     let mut pair = Pair::start("grown", &[]).await;
     let retries = format!("{}-retry", pair.topic);
     pair.cut_off_a().await;
@@ -294,7 +298,7 @@ async fn status_offers_no_deletion_of_partitions_and_topics_from_before_a_disast
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_is_larger_than_its_original_keeps_room_until_its_fillers_are_gone() {
+async fn retention_bytes_is_raised_after_a_switch_while_fillers_inflate_the_copy() {
     const LIMIT: &str = "20000";
     let mut pair = Pair::start("oversized", &[("retention.bytes", LIMIT)]).await;
     let topic = pair.topic.clone();
@@ -358,7 +362,7 @@ async fn a_recreated_topic_keeps_its_replicas_and_its_min_insync_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn check_and_status_name_a_copy_with_fewer_replicas() {
+async fn check_and_status_report_a_copy_with_fewer_replicas() {
     let lent = three_sources().await;
     let topic = unique("fragile");
     lent.source.create_topic(&topic, 1, 2, &[]).await;
@@ -409,7 +413,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn an_early_rescue_stops_at_its_limit_and_the_repair_saves_the_rest() {
+    async fn a_rescue_before_approval_stops_at_its_size_limit_and_the_repair_saves_the_rest() {
         let mut pair = Pair::start("rescue-limit", &[]).await;
         let half_megabytes = vec![TestRecord::new("k", &"v".repeat(500_000)); 100];
         for _ in 0..22 {

@@ -1,5 +1,6 @@
-//! The way back: topics that continue, are truncated or are created again, and the rescue of their
-//! records.
+//! Tests failback, which mirrors a topic back to the cluster that was active before. The old topic
+//! is continued, truncated or recreated, and records that only it has are first saved in a rescue
+//! topic.
 
 mod compaction;
 mod existing_topics;

@@ -1,5 +1,6 @@
-//! Two mirrors that name each other, on real Kafka: they take turns by themselves, and never copy a
-//! topic together.
+//! Tests a pair, which is two mirrors in opposite directions, against real clusters. The direction
+//! must reverse automatically after a switch or failover, and the two mirrors must never copy the
+//! same topic at the same time.
 
 use super::round_trips::ids;
 use crate::support::daemon::{Daemon, config};
@@ -41,7 +42,7 @@ pub(crate) async fn start_pair(
     let (code, reversed) = offline("reverse", &forth.config_file(), &[]).await;
     assert_eq!(code, Some(0), "{reversed}");
 
-    // Tests run side by side, so the fixed ports of the way back will not do.
+    // Tests run in parallel, so the reverse mirror cannot use its fixed ports.
     let lines = reversed
         .lines()
         .map(|line| match line.starts_with("bind = ") {
@@ -81,7 +82,7 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
     done(&mut forth, &fail_over("test")).await;
     produce(b, &topic, 0, &records(2, 2)).await;
 
-    // The first site returns, and does not reach the second one.
+    // The first site comes back, but cannot reach the second one.
     let nowhere = format!("127.0.0.1:{}", free_port());
     reconfigure(&back, |file| file.set_servers("mirror.source", &nowhere));
     back.start_again();
@@ -131,7 +132,7 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
+async fn a_write_to_the_standby_does_not_reverse_the_direction_of_an_empty_topic() {
     let (a, b) = shared_pair().await;
     let busy = unique("busy");
     let empty = unique("empty");
@@ -161,7 +162,7 @@ async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pair_continues_each_stopped_topic_by_itself() {
+async fn a_pair_automatically_mirrors_each_stopped_topic_in_the_other_direction() {
     let (a, b) = shared_pair().await;
     let topic = unique("turns");
     let twin = unique("twin");

@@ -1,5 +1,6 @@
-//! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted
-//! and mirrored again, or is not, also where that is a way back after a failover, on real Kafka.
+//! Tests `on_divergence` against real clusters. A destination topic that is ahead of its source, or
+//! has different records, is deleted and mirrored again under `"recreate"`, and is left untouched
+//! under `"fail"`. The second half tests this for a failback after a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,7 +56,7 @@ fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
 }
 
-/// The id of a topic, in words; `None` while there is none.
+/// Returns the topic id as text, or `None` while the topic does not exist.
 async fn topic_id(cluster: &KafkaCluster, topic: &str) -> Option<String> {
     let request = MetadataRequest::default()
         .with_topics(Some(vec![
@@ -67,8 +68,8 @@ async fn topic_id(cluster: &KafkaCluster, topic: &str) -> Option<String> {
     (found.error_code == 0).then(|| format!("{:?}", found.topic_id))
 }
 
-/// Lines of the log that announce that a topic is deleted, one for each: it is said again where it
-/// is not known whether it was written down.
+/// Returns one log line for each announced topic deletion. The daemon repeats an announcement if it
+/// does not know whether the deletion was recorded, so duplicates are removed.
 fn deletions(daemon: &Daemon) -> Vec<String> {
     let deleted = |line: &String| {
         let id = line.split("deleted_topic_id=").nth(1);
@@ -80,7 +81,7 @@ fn deletions(daemon: &Daemon) -> Vec<String> {
     by_topic.into_values().collect()
 }
 
-/// The same, and errors.
+/// Like `deletions`, plus all ERROR lines.
 fn announced(daemon: &Daemon) -> Vec<String> {
     let mut lines = deletions(daemon);
     lines.extend(daemon.log_lines_with(&["ERROR"]));
@@ -121,8 +122,8 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
     let before = [&topic, &other].map(|topic| topic_id(destination, topic));
     let before = futures::future::join_all(before).await;
 
-    // The status shows the reason while the recreation lasts. The proxy cuts the deletion until the
-    // test has seen the reason.
+    // The status shows the reason only during the recreation, so the proxy drops DeleteTopics until
+    // the test has seen it.
     let proxy = destination.proxy();
     proxy.add(Rule::on(DELETE_TOPICS, Action::CutRequest));
     produce(destination, &topic, 1, &records(9, 1)).await;
@@ -162,7 +163,7 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_was_there_and_is_another_is_replaced() {
+async fn an_existing_destination_topic_with_different_records_is_recreated() {
     let (source, destination) = shared_pair().await;
     let topic = unique("different");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -179,7 +180,7 @@ async fn a_topic_that_was_there_and_is_another_is_replaced() {
 
 pub(super) const RESTRAINED: &str = "again since its last repair";
 
-/// truemirror repairs a topic only once by itself.
+/// Approves another repair, because truemirror repairs a topic automatically only once.
 async fn allow_further_repair(daemon: &mut Daemon, topic: &str) {
     eventually!(
         "the topic stays",
@@ -190,7 +191,7 @@ async fn allow_further_repair(daemon: &mut Daemon, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_than_that() {
+async fn a_recreation_interrupted_by_kills_completes_and_deletes_the_topic_only_once() {
     let (source, destination) = shared_pair().await;
     let topic = unique("kills");
     source.create_topic(&topic, 3, 1, &[]).await;
@@ -212,7 +213,7 @@ async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_th
         }
         tokio::select! {
             () = watch(destination, &topic, &mut ids) => {}
-            // From its start until it mirrors again takes such a process about three seconds.
+            // The process needs about three seconds from its start until it is mirroring again.
             () = async {
                 for _ in 0..6 {
                     daemon.start_again();
@@ -241,7 +242,7 @@ async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_th
     );
 }
 
-/// Notes every id that a topic has, without end.
+/// Collects every id that the topic has over time. Never returns.
 async fn watch(cluster: &KafkaCluster, topic: &str, ids: &mut BTreeSet<String>) {
     loop {
         ids.extend(topic_id(cluster, topic).await);
@@ -250,7 +251,7 @@ async fn watch(cluster: &KafkaCluster, topic: &str, ids: &mut BTreeSet<String>) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_sidecars_recreate_a_topic_once_whoever_owns_what() {
+async fn two_processes_recreate_a_topic_once_whichever_owns_the_diverged_partition() {
     let (source, destination) = shared_pair().await;
     let topic = unique("two");
     source.create_topic(&topic, 6, 1, &[]).await;
@@ -322,7 +323,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
         wait_in(&mut daemon, &topic, index, "STOPPED").await;
     }
     wait_restored(destination, &topic, day).await;
-    // Somebody has failed over to it, and the source went on.
+    // Clients have failed over to the destination, while the source received more records.
     produce(destination, &topic, 0, &records(2, 10)).await;
     produce(source, &topic, 0, &records(3, 20)).await;
     let stopped = all_ends(destination, &topic).await;
@@ -333,7 +334,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
         wait_failed(&mut daemon, &topic, index, &words).await;
     }
     assert_eq!(all_ends(destination, &topic).await, stopped);
-    // It is not the source's, so nothing is held.
+    // The topic has diverged from the source, so it gets no config overrides.
     wait_restored(destination, &topic, day).await;
 
     end(&mut daemon).await;
@@ -348,7 +349,7 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
     let lines = deletions(&daemon);
     assert_eq!(lines.len(), 1, "{lines:#?}");
 
-    // And once more, in one go.
+    // Diverge again. This time `start` alone is enough.
     topic_command(&mut daemon, "stop", &topic).await;
     for index in 0..2 {
         wait_in(&mut daemon, &topic, index, "STOPPED").await;
@@ -400,7 +401,7 @@ async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
+async fn a_topic_that_could_not_be_mirrored_from_scratch_is_not_deleted() {
     let (source, destination) = shared_pair().await;
     let topic = unique("late");
     let other = unique("other");
@@ -417,7 +418,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     wait_mirrored(&mut daemon, &topic, 0).await;
     trim(source, &topic, 50).await;
     let before = topic_id(destination, &topic).await;
-    // The partition that differs is another than the one whose beginning is gone.
+    // One partition diverges, and a different one has lost its oldest records.
     produce(destination, &topic, 1, &records(9, 1)).await;
     produce(source, &topic, 1, &records(2, 10)).await;
     let words = [
@@ -437,7 +438,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     assert_eq!(lines.len(), 1, "{lines:#?}");
     let lines = daemon.log_lines_with(&[known("deleted_topic_id"), &topic]);
     assert!(lines.is_empty(), "{lines:#?}");
-    // The neighbours go on.
+    // The other partitions of the topic keep mirroring.
     produce(source, &topic, 0, &records(3, 10)).await;
     poll_until("partition 0 flows", async || {
         let ends = all_ends(destination, &topic).await;
@@ -451,7 +452,7 @@ async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_begins_above_0_is_recreated_with_its_beginning_filled() {
+async fn a_topic_whose_log_starts_above_0_is_recreated_with_the_earlier_offsets_filled() {
     let (source, destination) = shared_pair().await;
     let topic = unique("begins");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -468,23 +469,23 @@ async fn a_topic_that_begins_above_0_is_recreated_with_its_beginning_filled() {
     assert_ne!(topic_id(destination, &topic).await, before);
 }
 
-// ---- back again after a failover
+// ---- Failback after a failover
 
 /// A topic that is created later.
 fn later(topic: &str) -> String {
     format!("{topic}-later")
 }
 
-/// Mirrors the topic, and that one alone, back from `b` to `a`, and knows by which name the other
-/// side keeps its states.
+/// Starts mirroring only this topic back from `b` to `a`, with the same state topic name as the
+/// forward mirror.
 fn start_back(b: &KafkaCluster, a: &KafkaCluster, topic: &str, extra: &str) -> Daemon {
     let later = later(topic);
     let text = config(&b.bootstrap(), &a.bootstrap(), &[topic, &later], extra);
     Daemon::start(&text.set_list("mirror.topics.include", &[topic]))
 }
 
-/// Returns after the daemon that was stopped has looked at all topics of both clusters once more,
-/// and has nothing to complain of.
+/// Waits until the stopped forward mirror has refreshed the topics of both clusters again, and
+/// asserts that it has logged no warning or error about the topic.
 async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, topic: &str) {
     let later = later(topic);
     a.create_topic(&later, 1, 1, &[]).await;
@@ -500,8 +501,9 @@ async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, 
     }
 }
 
-/// A topic of cluster `a` that was failed over to `b`: ten records are in both, `a` has five more
-/// that were never copied, `b` five of its own. With the daemon that did it.
+/// Creates a topic on `a` and fails it over to `b`. Both clusters have the first ten records, `a`
+/// has five more that were never copied, and `b` has five of its own. Returns the forward mirror's
+/// daemon.
 async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon {
     a.create_topic(topic, 1, 1, &[("retention.ms", "86400000")])
         .await;
@@ -519,7 +521,7 @@ async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_and_mixes_nothing() {
+async fn failback_to_a_log_with_unmirrored_records_fails_and_changes_nothing() {
     let (a, b) = shared_pair().await;
     let topic = unique("topic");
     let mut there = failed_over(a, b, &topic).await;
@@ -531,7 +533,7 @@ async fn a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_and_mi
     let mut back = start_back(b, a, &topic, "");
     let words = ["differ at offset 10:", "on_divergence = \"recreate\""];
     wait_failed(&mut back, &topic, 0, &words).await;
-    // Nor is it when it is looked at once more.
+    // A second comparison fails too.
     failed_after(&mut back, &topic, 0).await;
     let failures = "truemirror_failures_total";
     let found = back.metric_sum(failures, &[]).await;
@@ -553,7 +555,7 @@ async fn a_failback_to_a_log_with_a_tail_that_was_never_copied_is_refused_and_mi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new() {
+async fn failback_with_recreate_logs_what_it_deletes_and_mirrors_the_new_records() {
     let (a, b) = shared_pair().await;
     let topic = unique("topic-anew");
     let mut there = failed_over(a, b, &topic).await;
@@ -572,8 +574,8 @@ async fn a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new() {
     produce(b, &topic, 0, &records(4, 5)).await;
     arrives(b, a, &[&topic]).await;
 
-    // And there once more: which topic it is at the source does not matter to one that was stopped,
-    // what is in it does.
+    // Reverse the direction again. A stopped topic ignores the source's new topic id, because only
+    // the records matter.
     topic_command(&mut back, "stop", &topic).await;
     wait_in(&mut back, &topic, 0, "STOPPED").await;
     let before = topic_id(b, &topic).await;
@@ -584,7 +586,7 @@ async fn a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failback_after_a_stop_that_brought_everything_goes_on_where_the_log_ends() {
+async fn failback_after_a_lossless_stop_continues_at_the_end_of_the_log() {
     let (a, b) = shared_pair().await;
     let topic = unique("topic-planned");
     a.create_topic(&topic, 1, 1, &[]).await;

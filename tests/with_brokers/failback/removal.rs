@@ -1,5 +1,6 @@
-//! Nothing is destroyed by surprise: a deletion is shown before it happens, rests on facts that
-//! were read again, and waits until every later step is allowed.
+//! Tests the safeguards around deleting a diverged destination topic. The deletion is shown to the
+//! operator beforehand, the divergence is confirmed by a second comparison, and nothing is deleted
+//! until truemirror has the permissions for every later step.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -132,7 +133,7 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_could_not_get_its_replicas_is_not_deleted() {
+async fn a_topic_that_could_not_be_recreated_with_its_replication_factor_is_kept() {
     let (source, destination) = shared_pair().await;
     let topic = unique("replicas");
     for (cluster, seed) in [(source, 1), (destination, 2)] {
@@ -224,7 +225,7 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
         shown.contains("would DELETE the topic on the destination (22 records)"),
         "{shown}"
     );
-    // A new deployment knows nothing of the pause.
+    // A new deployment does not know that the topic was paused.
     let plan = planned(&with_state_topic(&configuration, &unique("state"))).await;
     let row = plan.iter().find(|row| row["action"] == "recreate");
     let remark = row.unwrap_or_else(|| panic!("{plan:#?}"))["remark"].to_string();
@@ -235,7 +236,7 @@ async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_healthy_copy_with_an_outdated_difference_is_kept() {
+async fn a_topic_is_kept_if_a_second_comparison_does_not_confirm_its_divergence() {
     let (source, destination) = shared_pair().await;
     let topic = unique("outdated");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -278,8 +279,8 @@ async fn a_healthy_copy_with_an_outdated_difference_is_kept() {
     assert_eq!(topic_id(destination, &topic).await, before);
 }
 
-/// Answers CreateTopics as a policy does that allows batches of up to 1,048,588 bytes, Kafka's
-/// default.
+/// Responds to CreateTopics like a policy that limits `max.message.bytes` to Kafka's default of
+/// 1,048,588.
 fn refuse_large_batches(frame: &[u8]) -> Option<Vec<u8>> {
     const POLICY_VIOLATION: i16 = 44;
     let mut frame = Bytes::copy_from_slice(frame);

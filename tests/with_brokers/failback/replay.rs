@@ -1,5 +1,7 @@
-//! `truemirror replay`: each rescued record arrives once, as it was, and no newer value of a key is
-//! lost in silence. Must not read with the daemon's code.
+//! Tests `truemirror replay`, which sends the records of a rescue topic (those that a repair
+//! removed from the standby) to the active cluster. Each record must arrive exactly once and
+//! unchanged, and the newer value of a compacted key must never be overwritten without a warning.
+//! The tests read topics with an independent client, not with truemirror's code.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -123,7 +125,8 @@ pub(super) async fn set_config(cluster: &KafkaCluster, topic: &str, key: &str, v
     cluster.alter_config(&of, &[(key, Some(value))]).await;
 }
 
-/// Leaves the states of a mirror that copies `topic`, so that its source is the active cluster.
+/// Runs a mirror of `topic` and terminates it. Its stored state marks the source as the active
+/// cluster.
 async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> Daemon {
     let file = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "");
     let mut daemon = Daemon::start(&file);
@@ -133,9 +136,9 @@ async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
+async fn replay_works_with_the_documented_acls_and_clears_the_action_from_status() {
     let lent = acls::guarded_pair().await;
-    // Only the active cluster has a login.
+    // Only the active cluster requires authentication.
     let (active, standby) = (lent.destination, lent.source);
     let allow = async |resource, operations: &[i8]| {
         let rule = |operation: &i8| acls::rule(resource, "mirror", "*", *operation, ALLOW);
@@ -249,14 +252,15 @@ async fn the_documented_rights_bring_the_records_back_and_end_the_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_call() {
+async fn each_record_is_replayed_once_despite_a_rejection_a_kill_and_a_concurrent_replay() {
     let lent = proxied_pair().await;
     let (active, standby) = (lent.source, lent.destination);
     let topic = unique("replay");
     let limit = [("max.message.bytes", "600000")];
     active.create_topic(&topic, 1, 1, &limit).await;
 
-    // Equal records must not pass for each other when a replayed one lands at an old offset.
+    // Identical records must not be mistaken for each other when a replayed one lands at an old
+    // offset.
     let twin = TestRecord::new("twin", &"x".repeat(10_000));
     let packable = TestRecord::new("packable", &"x".repeat(700_000));
     let too_large = incompressible("too large", 700_000);
@@ -312,7 +316,7 @@ async fn each_record_arrives_once_after_a_refusal_a_kill_and_beside_a_second_cal
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_keeps_its_newer_record_or_is_named() {
+async fn replay_keeps_the_newer_value_of_a_key_or_reports_the_concurrent_write() {
     let lent = proxied_pair().await;
     let (old, active) = (lent.source, lent.destination);
     let topic = unique("replay");
@@ -330,7 +334,8 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     wait_mirrored(&mut forth, &topic, 0).await;
     stop_and_time(&mut forth, &topic, 1).await;
 
-    // The first lost offsets are aborted, so the newer records lie in front of all rescued ones.
+    // The first lost offsets are aborted, so the newer records have lower offsets than all rescued
+    // ones.
     let options = ProducerOptions::default().transactional(&unique("replay"));
     let producer = Producer::new(&old.direct_bootstrap(), &options).await;
     producer.begin().await;
@@ -353,7 +358,7 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     wait_mirrored(&mut back, &topic, 0).await;
     let file = back.config_file();
 
-    // An open transaction is a producer that writes.
+    // An open transaction counts as an active producer.
     let producer = Producer::new(&active.direct_bootstrap(), &options).await;
     producer.begin().await;
     producer.produce(&topic, 0, &values("undecided")).await;
@@ -364,7 +369,7 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     producer.abort().await;
     set_config(active, &topic, "delete.retention.ms", "86400000").await;
 
-    // The replay must know its own records also if the broker gives them new timestamps.
+    // The replay must recognise its own records even if the broker gives them new timestamps.
     set_config(active, &topic, "message.timestamp.type", "LogAppendTime").await;
 
     // A client writes after the replay has looked at the keys, and before its batch arrives.
@@ -379,7 +384,7 @@ async fn a_key_keeps_its_newer_record_or_is_named() {
     let raced = [TestRecord::new("raced", "new")];
     let offset = racer.produce(&topic, 0, &raced).await[0];
 
-    // The key is named while the commit that ends the task cannot pass.
+    // The key is reported even though the proxy blocks the final commit of the replay.
     let mut errors = BufReader::new(racing.stderr.as_mut().unwrap()).lines();
     while !errors
         .next_line()
@@ -423,7 +428,7 @@ mod long {
     const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
     const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"";
 
-    /// Starts the ended daemon of `mirror` while its source does not answer, and fails over.
+    /// Restarts the terminated daemon of `mirror` while its source is unreachable, and fails over.
     async fn fail_over(daemon: &mut Daemon, mirror: &str, source: &KafkaCluster) {
         source.proxy().set_mode_of_all(Mode::Refuse);
         daemon.start_again();
@@ -432,7 +437,8 @@ mod long {
         source.proxy().set_mode_of_all(Mode::Pass);
     }
 
-    /// Starts the ended daemon of the way back, which rescues the records of the old source.
+    /// Restarts the terminated daemon of the reverse mirror, which rescues the records of the old
+    /// source.
     async fn repair(daemon: &mut Daemon, active: &KafkaCluster, old: &KafkaCluster, topic: &str) {
         daemon.start_again();
         wait_in(daemon, topic, 0, "MIRRORING").await;
@@ -454,7 +460,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn records_that_a_disaster_takes_from_a_replay_stay_in_front_of_its_rest() {
+    async fn records_lost_in_a_failover_during_a_replay_must_be_replayed_before_the_rest() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -547,7 +553,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn records_that_are_lost_again_at_their_old_offsets_are_sent_again() {
+    async fn replayed_records_that_are_lost_in_another_failover_are_replayed_again() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -573,11 +579,12 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_switch_during_a_call_fails_it_and_leaves_the_task() {
+    async fn a_switch_during_a_replay_fails_it_and_leaves_the_records_to_be_replayed() {
         let lent = proxied_pair().await;
         let (old, new) = (lent.source, lent.destination);
 
-        // The first request comes before the survey, and the second one after it.
+        // The first request is sent before the replay reads the target topic, and the second one
+        // after.
         for (held_request, sent) in [(INIT_PRODUCER_ID, 0), (ADD_PARTITIONS_TO_TXN, 5)] {
             let topic = unique("replay");
             old.create_topic(&topic, 1, 1, &[]).await;
@@ -600,7 +607,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
             assert_fails_with(&row, "is no longer active");
             assert_eq!(row["sent"], sent);
 
-            // Records that went to the old cluster are late records, which fail the next call.
+            // Records that reached the old cluster after the switch make the next replay fail.
             let has_late_records = sent > 0;
             if has_late_records {
                 daemon.wait_logged(&["records after the stop"]).await;
@@ -611,7 +618,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_replay_goes_on_after_the_switch_of_a_prefix_mirror_if_the_operator_agrees() {
+    async fn replay_resumes_after_a_switch_of_a_prefixed_topic_if_the_operator_confirms() {
         let lent = proxied_pair().await;
         let (old, new) = (lent.source, lent.destination);
         let topic = unique("replay");

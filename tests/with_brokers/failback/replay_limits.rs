@@ -1,5 +1,7 @@
-//! `truemirror replay` under the retention, the quotas and the limits of real clusters, and after the
-//! loss of one. Must not read with the daemon's code.
+//! Tests `truemirror replay`, which sends the records that a repair saved in a rescue topic to the
+//! active cluster. These tests cover retention, quotas, size limits, and the loss of the journal
+//! topic in which a replay stores its progress. They read topics with an independent client, not
+//! with truemirror's code.
 
 use serde_json::Value;
 
@@ -61,7 +63,7 @@ impl Rescue {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_records_are_sent_only_under_the_printed_retention() {
+async fn records_older_than_the_retention_are_replayed_only_after_it_is_raised() {
     let (active, standby) = shared_pair().await;
     let mut lost = timed(records(1, 10));
     lost[7].timestamp = Some(1_700_000_000_000);
@@ -79,7 +81,7 @@ async fn expired_records_are_sent_only_under_the_printed_retention() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn output_that_was_computed_again_gets_no_advice_to_replay() {
+async fn status_advises_against_replaying_records_that_were_already_produced_again() {
     let (active, standby) = shared_pair().await;
     let mut rescue = Rescue::of(active, standby, &timed(records(1, 30))).await;
     rescue.wait_for_status("truemirror replay").await;
@@ -111,7 +113,7 @@ mod long {
     use crate::support::kafka::ClusterOptions;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_quota_whose_pause_outlasts_a_transaction_aborts_no_record() {
+    async fn throttling_longer_than_the_transaction_timeout_aborts_no_replayed_record() {
         let options = ClusterOptions::new("replay-limits")
             .with("transaction.max.timeout.ms", "6000")
             .with(
@@ -142,7 +144,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn no_record_is_sent_again_after_the_loss_of_the_active_journal() {
+    async fn no_record_is_replayed_twice_after_the_journal_topic_is_lost() {
         let active = &KafkaCluster::start(ClusterOptions::new("replay-journal")).await;
         let (_, standby) = shared_pair().await;
         let lost = timed([records(1, 10), vec![incompressible("k", 200_000)]].concat());

@@ -1,5 +1,6 @@
-//! The rescue topic: it has exactly the records that only the destination had when its topic was
-//! deleted, also after a crash in the middle. Must not read with the daemon's code.
+//! Tests the rescue topic, in which truemirror saves records before it deletes a diverged
+//! destination topic. It must contain exactly the records that only the destination had, even after
+//! a crash midway. The tests read topics with an independent client, not with truemirror's code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +46,8 @@ pub(crate) async fn only_at(
         .collect()
 }
 
-/// The records of a rescue topic as they were in their old places, one for each record.
+/// Returns the records of a rescue topic, one line each, with their original partitions, offsets
+/// and timestamps.
 pub(crate) async fn restored(cluster: &KafkaCluster, rescue_topic: &str) -> Vec<String> {
     let place = Regex::new(
         r#"^\d+: offset \d+, CreateTime\(\d+\), (?s:(.*))headers \[(?s:(.*?))(?:, )?"truemirror.partition"="(\d+)", "truemirror.offset"="(\d+)", "truemirror.timestamp"="(\d+)"\]$"#,
@@ -100,7 +102,7 @@ async fn records_of_the_destination_survive_the_deletion_of_their_topic_and_a_cr
     for index in 0..2 {
         wait_in(&mut daemon, &topic, index, "STOPPED").await;
     }
-    // Both sides go on, each for itself.
+    // Both clusters receive records independently.
     produce(source, &topic, 0, &records(3, 40)).await;
     produce(destination, &topic, 0, &records(4, 9_000)).await;
     produce(destination, &topic, 1, &odd_records(5)).await;
@@ -160,7 +162,7 @@ async fn records_of_the_destination_survive_the_deletion_of_their_topic_and_a_cr
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn there_is_no_rescue_topic_without_records_or_against_the_configuration() {
+async fn no_rescue_topic_is_created_if_there_is_nothing_to_save_or_rescue_is_disabled() {
     let (source, destination) = shared_pair().await;
     for (more, written) in [("", 0), ("rescue = false\n", 5)] {
         let topic = unique("no-rescue");

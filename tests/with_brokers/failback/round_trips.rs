@@ -1,5 +1,6 @@
-//! Failovers and ways back in a row, on real Kafka: equal topics continue, and exactly the records
-//! that were never copied are rescued.
+//! Tests repeated failovers and failbacks against real clusters. Topics with matching logs continue
+//! without being recreated. Otherwise exactly the records that were never mirrored are saved in a
+//! rescue topic. A *stop* ends the mirroring of a topic and makes it writable.
 
 use std::collections::BTreeSet;
 
@@ -82,7 +83,7 @@ async fn abort(cluster: &KafkaCluster, topic: &str) {
 /// Partition 0 is busy, partition 1 gets no record, and partition 2 is added after the first
 /// failover.
 #[tokio::test(flavor = "multi_thread")]
-async fn two_rehearsals_delete_nothing_and_copy_only_the_new_records() {
+async fn two_failover_rehearsals_delete_nothing_and_copy_only_the_new_records() {
     let (a, b) = shared_pair().await;
     let topic = unique("rehearsal");
     a.create_topic(&topic, 2, 1, &[]).await;
@@ -134,7 +135,7 @@ async fn two_rehearsals_delete_nothing_and_copy_only_the_new_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_aborted_transaction_of_the_old_source_is_no_difference() {
+async fn an_aborted_transaction_on_the_old_source_is_not_divergence() {
     let (a, b) = shared_pair().await;
     let topic = unique("aborted-back");
     a.create_topic(&topic, 1, 1, &[]).await;
@@ -157,9 +158,9 @@ async fn an_aborted_transaction_of_the_old_source_is_no_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_topic_continues_until_the_source_needs_the_offset_of_the_stop() {
+async fn a_restarted_topic_diverges_once_the_source_uses_the_offset_of_the_stop_marker() {
     let (a, b) = shared_pair().await;
-    // In a compacted topic, a missing record must not pass for a cleaned one.
+    // In a compacted topic, a missing record must not be mistaken for a compacted one.
     let topic = unique("behind-stop");
     a.create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
         .await;
@@ -216,7 +217,7 @@ pub(crate) async fn failed_over(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn verify_does_not_call_logs_equal_without_a_common_record() {
+async fn verify_fails_if_the_logs_have_no_record_in_common() {
     let (a, b) = shared_pair().await;
     let topic = unique("no-common-record");
     for (cluster, seed, count) in [(a, 1, 20), (b, 2, 5)] {
@@ -277,7 +278,7 @@ async fn write_released(a: &KafkaCluster, b: &KafkaCluster, topic: &str, all: &[
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_that_the_released_version_stopped_go_back_and_forth() {
+async fn topics_stopped_by_the_previous_release_can_be_mirrored_in_both_directions() {
     let (a, b) = shared_pair().await;
     for released in [&RELEASED[..], &RELEASED_AND_DELETED] {
         let is_deleted = released.len() == 1;
@@ -322,7 +323,7 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
     }
 }
 
-/// A way back with `"recreate"` deletes the source topic of the stopped mirror for a moment.
+/// A failback with `"recreate"` briefly deletes the source topic of the stopped mirror.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_topic_may_be_missing_while_its_copy_is_stopped() {
     let (a, b) = shared_pair().await;

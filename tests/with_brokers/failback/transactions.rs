@@ -1,5 +1,6 @@
-//! Transactions that are open at the destination when it becomes a copy. Their markers must land
-//! before a repair, and not in the new copy.
+//! Tests transactions that are still open on a cluster when it becomes a mirror's destination. A
+//! repair (recreating the diverged topic) must wait for their commit or abort markers, which would
+//! otherwise land in the new copy and shift its offsets.
 
 use kafka_protocol::messages::ListTransactionsResponse;
 
@@ -60,7 +61,7 @@ async fn repaired(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repair_follows_by_itself_when_an_open_transaction_has_ended() {
+async fn a_repair_starts_automatically_when_an_open_transaction_ends() {
     let (source, destination) = shared_pair().await;
     let topic = diverged(source, destination).await;
     let producer = undecided(destination, &topic).await;
@@ -92,7 +93,7 @@ async fn a_repair_waits_for_the_marker_of_a_transaction_without_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_does_not_continue_an_equal_log_that_will_get_a_marker() {
+async fn failback_does_not_continue_a_matching_log_that_awaits_a_transaction_marker() {
     let (old, new) = shared_pair().await;
     let topic = unique("marker-on-way-back");
     old.create_topic(&topic, 1, 1, &[]).await;
@@ -115,7 +116,7 @@ async fn the_way_back_does_not_continue_an_equal_log_that_will_get_a_marker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hanging_transaction_ends_by_the_printed_command() {
+async fn the_printed_command_aborts_a_hanging_transaction() {
     const LIST_TRANSACTIONS: i16 = 66;
     let lent = proxied_pair().await;
     let source = lent.source;
@@ -123,8 +124,8 @@ async fn a_hanging_transaction_ends_by_the_printed_command() {
     let topic = diverged(source, destination).await;
     let _producer = undecided(destination, &topic).await;
 
-    // Brokers refuse the records of an unknown transaction, so the proxy makes the coordinator
-    // forget this one.
+    // Brokers reject the records of an unknown transaction, so the proxy hides a real one from the
+    // coordinator's response instead.
     let forgotten = on_answer(|answer: &mut ListTransactionsResponse| {
         answer.transaction_states.clear();
     });

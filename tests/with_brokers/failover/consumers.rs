@@ -1,5 +1,6 @@
-//! Consumers that move to the destination when the source dies: three clients that share no code
-//! read on with their groups where they had committed. Must not read with the daemon's code.
+//! Tests consumers that move to the destination after the source dies. Three independent clients
+//! (Java, librdkafka and raw requests) must each resume from their group's committed offset. None
+//! of them uses truemirror's code.
 
 use std::time::Duration;
 
@@ -23,11 +24,11 @@ use crate::support::{HANG, client, poll_until};
 /// How many records each reads at the source before it commits and stops.
 const READ: usize = 30;
 
-/// A record as a client is shown it.
+/// The offset and value of a record, as a client sees them.
 type Seen = (i64, String);
 
-/// Java's console consumer, which commits what it has shown when it ends. Without a count it reads
-/// until nothing more comes.
+/// Reads with Java's console consumer, which commits its position when it exits. Without `count`,
+/// it reads until no more records arrive.
 async fn java(cluster: &KafkaCluster, group: &str, topic: &str, count: Option<usize>) -> Vec<Seen> {
     let bootstrap = cluster.direct_bootstrap();
     let count = count.map(|count| count.to_string());
@@ -57,7 +58,7 @@ async fn java(cluster: &KafkaCluster, group: &str, topic: &str, count: Option<us
         .collect()
 }
 
-/// A member of the group by librdkafka, up to an offset, exclusive.
+/// Reads as a librdkafka group member, up to the exclusive offset `end`.
 async fn librdkafka(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> Vec<Seen> {
     let member = member(cluster, group, topic, "classic").await;
     // The first polls may consume records while the member waits for its partitions. The member
@@ -86,7 +87,8 @@ async fn librdkafka(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) 
     seen
 }
 
-/// A client without members: Fetch and OffsetCommit by hand, up to an offset, exclusive.
+/// Reads with raw Fetch and OffsetCommit requests, without joining the group, up to the exclusive
+/// offset `end`.
 async fn by_hand(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> Vec<Seen> {
     let mut next = offset(cluster, group, topic, 0).await.unwrap_or(0);
     let mut seen = Vec::new();
@@ -129,7 +131,7 @@ async fn by_hand(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_committed() {
+async fn three_client_types_resume_from_their_committed_offsets_after_a_failover() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -178,7 +180,8 @@ async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_comm
         assert_eq!(found, Some(end), "{group}");
     }
 
-    // The first owner has had all its responses, so the stop has written no control record.
+    // Only one process has appended and none of its requests is pending, so the stop wrote no
+    // control record.
     let (a, b, c) = tokio::join!(
         java(destination, of_java, &topic, None),
         librdkafka(destination, of_librdkafka, &topic, last),

@@ -1,5 +1,6 @@
-//! `truemirror drill`: proves a failover beside a running mirror, and leaves nothing behind, also
-//! after an interrupted drill. Must not look into the daemon.
+//! Tests `truemirror drill`, which rehearses a failover with a temporary canary topic while the
+//! real mirror keeps running. It must leave nothing behind, and must also clean up after an
+//! interrupted drill. The tests observe only the command and the clusters.
 
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -29,14 +30,14 @@ async fn left(cluster: &KafkaCluster, canary: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one() {
+async fn a_drill_measures_a_failover_and_cleans_up_after_an_interrupted_drill() {
     let (source, destination) = shared_pair().await;
     let topic = unique("beside-drill");
     let mirror = unique("drill");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
     let canary = format!("truemirror-drill-{mirror}");
-    // The running mirror would take the canary topic too, if it were an ordinary one.
+    // The running mirror's pattern also matches the canary topic, which it must ignore.
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let text = config(&from, &to, &[&topic, &canary], "");
@@ -84,7 +85,7 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time() {
+async fn a_drill_applies_the_read_only_acls_and_works_with_log_append_time() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -105,7 +106,7 @@ async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time
     assert!(all(destination).await.is_empty());
 }
 
-/// A real broker shows a new topic late only when it is busy.
+/// Uses fake brokers, because a real broker shows a new topic late only when it is busy.
 #[tokio::test]
 async fn a_drill_waits_until_the_source_shows_the_new_topic() {
     const CANARY: &str = "truemirror-drill-test";
@@ -153,7 +154,7 @@ async fn a_drill_waits_until_the_source_shows_the_new_topic() {
     drill
         .args(["drill", "--config"])
         .arg(file.path())
-        // As in a read-only container, there is no place for a file.
+        // As in a read-only container, no temporary file can be created.
         .env("TMPDIR", "/dev/null")
         .kill_on_drop(true);
     tokio::select! {

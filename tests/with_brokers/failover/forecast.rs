@@ -1,5 +1,6 @@
-//! `stop --dry-run` says what a failover would lose. The source dies without another write, and the
-//! losses are counted. Must not count with the daemon's code.
+//! Tests the *forecast* of `failover --dry-run`, which says how many records a failover would lose
+//! and how long it would take. The source is then killed without further writes, and an independent
+//! client counts the real loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +47,7 @@ async fn missing(source: &KafkaCluster, destination: &KafkaCluster, topic: &str)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() {
+async fn the_dry_run_reports_exactly_the_records_that_a_failover_then_loses() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -160,14 +161,14 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     assert_eq!(missing(source, destination, equal).await, 0);
 }
 
-/// For `tests/run full`: a stop waits long for a silent source.
+/// For `tests/run full`: a stop waits a long time for an unresponsive source.
 mod long {
     use super::*;
     use crate::support::status::{hold_to, partition};
     use crate::support::steps::{stop_and_time, wait_mirroring};
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn status_and_metrics_have_the_figures_and_a_stop_takes_the_estimated_time() {
+    async fn status_and_metrics_estimate_the_failover_time_and_the_failover_meets_it() {
         for (is_silent, estimate) in [(true, 16), (false, 3)] {
             let lent = proxied_pair().await;
             let source = lent.source;

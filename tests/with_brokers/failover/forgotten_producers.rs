@@ -1,4 +1,5 @@
-//! Producers that write to the source after a stop. Must not look into the daemon.
+//! Tests the warning about producers that keep writing to the source after a failover, where nobody
+//! mirrors their records any more. The test uses only the log, the metrics and the commands.
 
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{described, done};
@@ -9,7 +10,7 @@ use crate::support::steps::{arrives, produce, start, wait_in};
 const METRIC: &str = "truemirror_source_records_after_stop";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowledges_it() {
+async fn writes_to_the_source_after_a_failover_are_reported_until_acknowledged() {
     let (source, destination) = shared_pair().await;
     let topic = unique("forgotten");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -24,7 +25,7 @@ async fn a_producer_that_stays_at_the_source_is_named_until_an_operator_acknowle
         .wait_logged(&["watching the source of stopped topics"])
         .await;
 
-    // The baseline outlives the process. The marker is no record.
+    // The end offset at the stop survives a restart. The commit marker does not count as a record.
     daemon.kill();
     forgotten.begin().await;
     forgotten.produce(&topic, 0, &records(2, 3)).await;

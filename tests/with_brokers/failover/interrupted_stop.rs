@@ -1,5 +1,6 @@
-//! Stops that are interrupted while offsets behind an open transaction are being copied: nothing of
-//! what others wrote there is lost. Must not say how soon a stop is done.
+//! Tests a stop (the end of mirroring in a failover) that is interrupted while the source has an
+//! open transaction. The stop fills that transaction's offsets with control records, and must still
+//! copy all the records that other producers wrote after it began. The test sets no time limits.
 
 use crate::eventually;
 use crate::support::checker::read_all;
@@ -14,18 +15,17 @@ use crate::support::steps::{end_of, produce, start, wait_in};
 
 const WRITE_TXN_MARKERS: i16 = 27;
 
-/// The interruption between the first control record behind the last stable offset and the later
-/// control records.
+/// What happens between the first control record after the last stable offset and the later ones.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interruption {
     ConnectionLost,
     Killed,
-    /// And before it is started again, the transaction is committed: half of it must not be copied.
+    /// The transaction also commits before the restart. Its remaining half must not be copied.
     KilledAndCommitted,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_stop_copies_what_others_wrote_behind_an_open_transaction() {
+async fn an_interrupted_stop_still_copies_the_records_after_an_open_transaction() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -51,7 +51,7 @@ async fn an_interrupted_stop_copies_what_others_wrote_behind_an_open_transaction
             Interruption::ConnectionLost => Action::CutRequest,
             Interruption::Killed | Interruption::KilledAndCommitted => Action::Stall,
         };
-        // The first one goes alone.
+        // The first control record is sent on its own.
         proxy.add(Rule::on(WRITE_TXN_MARKERS, action).once());
         done(
             &mut daemon,

@@ -1,5 +1,7 @@
-//! A stop and its forecast when the source has changed since the last refresh, or the selection of
-//! topics has. Must not look into the daemon.
+//! Tests a stop (the end of mirroring in a failover) and its dry run when something has changed at
+//! the last minute: the source has new topics, partitions or configs since the last metadata
+//! refresh, or the configuration selects other topics. The tests observe only the commands, the log
+//! and the clusters.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
@@ -12,7 +14,8 @@ use crate::support::steps::{
 
 const STOP: [&str; 5] = ["stop", "--mirror", "test", "--all", "--yes"];
 
-/// The output of a forecast that must refuse `--max-loss 0` because of so many records.
+/// Returns the output of a dry run, which must reject `--max-loss 0` because this many records
+/// would be lost.
 async fn forecast_of(daemon: &mut Daemon, records: usize) -> String {
     let dry_run = [&STOP[..4], &["--dry-run", "--max-loss", "0"]].concat();
     let output = operate(daemon, &dry_run).await;
@@ -24,7 +27,7 @@ async fn forecast_of(daemon: &mut Daemon, records: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
+async fn a_stop_copies_new_partitions_topics_and_configs_even_after_a_kill() {
     let (source, destination) = shared_pair().await;
     let [old, new] = ["minute-old", "minute-new"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
@@ -64,7 +67,7 @@ async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_failover_the_mirror_leaves_a_topic_that_both_clusters_create() {
+async fn after_a_failover_a_topic_created_on_both_clusters_is_not_overwritten() {
     let (source, destination) = shared_pair().await;
     let [old, new] = ["minute-stopped", "minute-both"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
@@ -93,7 +96,7 @@ async fn after_a_failover_the_mirror_leaves_a_topic_that_both_clusters_create() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_failover_a_new_topic_of_the_source_waits_for_a_start() {
+async fn after_a_failover_a_new_source_topic_is_not_mirrored_until_it_is_started() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("minute-held");
     let [old, new, typo, all] = ["old", "new", "nwe", ".*"].map(|end| format!("{prefix}-{end}"));
@@ -108,7 +111,7 @@ async fn after_a_failover_a_new_topic_of_the_source_waits_for_a_start() {
     )
     .await;
 
-    // A record of the mistyped topic would make the mirror begin with all new topics.
+    // If the mistyped topic had been recorded, the mirror would start mirroring all new topics.
     source.create_topic(&new, 1, 1, &[]).await;
     produce(source, &new, 0, &records(1, 4)).await;
     daemon
@@ -123,7 +126,7 @@ async fn after_a_failover_a_new_topic_of_the_source_waits_for_a_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_forecast_counts_records_that_differ_below_equal_ends() {
+async fn the_dry_run_counts_differing_records_even_if_the_end_offsets_are_equal() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-differs");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -146,7 +149,7 @@ async fn the_forecast_counts_records_that_differ_below_equal_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
+async fn with_on_unselected_keep_mirroring_resumes_after_a_mistyped_pattern_is_fixed() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-typo");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -179,10 +182,10 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
     arrives(source, destination, &[&topic]).await;
 }
 
-/// The way back is a chain too: its source is a copy whose stop may not have restored the configs
-/// yet.
+/// A failback is a chain of mirrors too: its source is a copy whose original configs may not have
+/// been restored yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
+async fn a_chained_mirror_gets_the_original_configs_and_not_the_overrides() {
     let (first, middle) = shared_pair().await;
     let lent = crate::support::pairs::proxied_pair().await;
     let last = lent.destination;
@@ -207,7 +210,7 @@ async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recreated_topic_keeps_the_configs_that_no_mirror_copies() {
+async fn a_recreated_topic_keeps_its_configs_that_are_excluded_from_sync() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-own");
     let key = "unclean.leader.election.enable";

@@ -1,4 +1,4 @@
-//! Stops, their forecasts, and clients that move to the destination.
+//! Tests failovers and planned switches, their dry runs, and clients that move to the destination.
 
 mod consumers;
 mod drill;

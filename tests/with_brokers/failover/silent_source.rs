@@ -1,4 +1,5 @@
-//! A source that answers without its records, or not at all.
+//! Tests a source that returns Fetch responses without the records that it has, or that does not
+//! respond at all.
 
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
@@ -13,7 +14,7 @@ use crate::support::status::reason;
 use crate::support::steps::{arrives, end, produce, start, stop_and_time, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_without_records_is_not_taken_for_a_hole() {
+async fn an_empty_fetch_response_is_not_mistaken_for_missing_offsets() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -39,7 +40,7 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
     source.proxy().clear();
     arrives(source, destination, &[&topic]).await;
 
-    // Nor are both logs equal because one of them shows nothing.
+    // After a restart, the logs must not count as equal just because the source returns nothing.
     end(&mut daemon).await;
     produce(source, &topic, 0, &records(2, 100)).await;
     source.proxy().add(emptied());
@@ -54,7 +55,7 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
 }
 
 #[tokio::test]
-async fn a_dead_source_is_noticed_before_the_next_listing() {
+async fn an_unreachable_source_is_detected_before_the_next_metadata_refresh() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -77,7 +78,7 @@ async fn a_dead_source_is_noticed_before_the_next_listing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_copies_from_a_source_that_has_just_returned_and_counts_what_it_leaves() {
+async fn a_stop_copies_from_a_source_that_just_returned_and_counts_the_missing_records() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

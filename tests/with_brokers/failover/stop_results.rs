@@ -1,5 +1,6 @@
-//! The result of `stop --wait`, and the guards of the daemon. Must not count with the daemon's
-//! code.
+//! Tests the result that `stop --wait` reports when it ends mirroring in a failover (records left
+//! behind, exit code, warnings), and the checks with which the daemon rejects an unsafe switch or
+//! stop. An independent client provides the expected counts.
 
 use serde_json::{Value, json};
 use truemirror_config::Security;
@@ -42,7 +43,7 @@ async fn status(daemon: &mut Daemon) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_that_it_leaves() {
+async fn a_stop_waits_for_a_recently_reachable_source_and_reports_the_missing_records() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -57,7 +58,7 @@ async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_tha
     topic_command(&mut daemon, "pause", halted).await;
     wait_in(&mut daemon, halted, 0, "PAUSED").await;
 
-    // The source answers everything but fetches, so each topic gets a backlog.
+    // The source responds to everything except fetches, so each topic gets a backlog.
     let proxy = source.proxy();
     proxy
         .add_and_meet(Rule::on(FETCH, Action::CutRequest))
@@ -139,7 +140,7 @@ async fn a_stop_waits_for_a_source_that_has_answered_and_reports_the_records_tha
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_daemon_refuses_a_switch_by_its_own_verdict_and_a_limit_refuses_a_stop() {
+async fn the_daemon_rejects_a_switch_when_not_ready_and_max_loss_rejects_a_stop() {
     let (source, destination) = shared_pair().await;
     let topic = unique("guarded");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -188,7 +189,7 @@ async fn the_daemon_refuses_a_switch_by_its_own_verdict_and_a_limit_refuses_a_st
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_names_positions_outside_kafka_by_groups_and_transactional_ids() {
+async fn a_stop_warns_about_connect_and_flink_clients_that_keep_offsets_outside_kafka() {
     let (source, destination) = shared_pair().await;
     let topic = unique("lines");
     let sink_group = format!("connect-{topic}");
@@ -202,7 +203,8 @@ async fn a_stop_names_positions_outside_kafka_by_groups_and_transactional_ids() 
     arrives(source, destination, &[&topic]).await;
     wait_offset(destination, &sink_group, &topic, 3).await;
 
-    // A stop does not wait for the signs, so a busy broker can be too late for one command.
+    // A stop does not wait for the group and transaction lookups, so one command can miss them on a
+    // busy broker.
     let arguments = [
         "stop", "--mirror", "test", "--topics", &topic, "--yes", "--wait",
     ];

@@ -1,4 +1,6 @@
-//! `switch` without a write fence, and `stop --wait`. Must not look into the daemon.
+//! Tests `truemirror switch`, the planned move of topics to the destination, without a write fence
+//! (the ACLs that block producers on the old cluster). Also covers `stop --wait`. The tests observe
+//! only the commands, the log and the clusters.
 
 use tokio::time::timeout;
 
@@ -16,7 +18,7 @@ use crate::support::transactions::EmptyTransaction;
 const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
+async fn a_switch_copies_new_partitions_new_topics_and_the_final_consumer_offsets() {
     let (source, destination) = shared_pair().await;
     let [old, new, group] = ["switch-old", "switch-new", "switch-group"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
@@ -52,7 +54,7 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a_stop() {
+async fn a_switch_reports_active_clients_and_times_out_while_producers_are_writing() {
     let (source, destination) = shared_pair().await;
     let [topic, group] = ["switch-busy", "switch-reader"].map(unique);
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -89,7 +91,7 @@ async fn a_dry_run_names_active_clients_and_a_busy_source_stays_mirrored_until_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_waits_for_a_group_that_has_members_at_the_destination_and_is_behind() {
+async fn a_switch_waits_for_a_lagging_group_with_members_on_the_destination() {
     let (source, destination) = shared_pair().await;
     let [topic, stale, moved] = ["switch-members", "switch-stale", "switch-moved"].map(unique);
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -155,7 +157,7 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_that_resumes_in_another_process_has_its_warnings() {
+async fn a_switch_resumed_after_a_restart_keeps_its_warnings() {
     let (source, destination) = shared_pair().await;
     let [topic, group] = ["switch-resumed", "switch-left-out"].map(unique);
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -167,7 +169,7 @@ async fn a_switch_that_resumes_in_another_process_has_its_warnings() {
     let mut daemon = Daemon::start(&without_groups);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
 
-    // The load keeps the switch behind its check, which has found the group.
+    // The load keeps the switch waiting after its initial check, which has found the group.
     let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 1));
     let server = daemon.addr_of("listener ready").await.to_string();
     let _switch = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"))

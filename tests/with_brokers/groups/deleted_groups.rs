@@ -1,4 +1,5 @@
-//! A group that the destination has deleted gets its offsets again.
+//! Tests that the offsets of a consumer group are synced again after the group is deleted on the
+//! destination.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ async fn delete_group(cluster: &KafkaCluster, group: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_the_destination_forgot_comes_back_and_new_metadata_follows() {
+async fn offset_metadata_is_synced_and_a_group_deleted_on_the_destination_is_restored() {
     let (source, destination) = shared_pair().await;
     let topic = unique("forgot");
     let group = unique("forgot-g");

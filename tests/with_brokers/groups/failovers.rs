@@ -1,4 +1,5 @@
-//! Groups that would apply `auto.offset.reset` after a failover.
+//! Tests consumer groups that would fall back to `auto.offset.reset` after a failover or switch,
+//! because their offset on the destination is out of range or missing.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, wait_offset};
@@ -9,7 +10,7 @@ use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end, produce, restart_without_source, trim};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
+async fn a_failover_moves_an_out_of_range_offset_to_the_log_start() {
     let (source, destination) = shared_pair().await;
     let topic = unique("overtaken");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -24,7 +25,8 @@ async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
     ));
     wait_offset(destination, &topic, &topic, 5).await;
     restart_without_source(&mut daemon).await;
-    // The start of the copy has followed the source, and the next commit has not.
+    // Simulate a copy whose log start offset has followed the source before the group's next offset
+    // was synced.
     trim(destination, &topic, 10).await;
 
     let stopped = operate(
@@ -42,7 +44,7 @@ async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_names_a_gap_and_a_group_that_is_not_copied() {
+async fn a_switch_warns_about_expired_records_and_groups_that_are_not_synced() {
     let (source, destination) = shared_pair().await;
     let topic = unique("left-out");
     source.create_topic(&topic, 1, 1, &[]).await;

@@ -1,4 +1,5 @@
-//! Groups whose coordinator is on a broker that is down. Kafka reports no error for them.
+//! Tests offset sync for groups whose coordinator is on a source broker that is down. Kafka reports
+//! no error for such groups, so truemirror has to detect this itself.
 
 use crate::eventually;
 use crate::support::daemon::{Daemon, config};
@@ -42,7 +43,7 @@ fn start(source: &KafkaCluster, destination: &KafkaCluster) -> Daemon {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_waits_for_a_partition_of_consumer_offsets_without_a_leader() {
+async fn a_switch_waits_for_a_leaderless_partition_of_consumer_offsets() {
     let (source, destination) = clusters("no-coordinator").await;
     source.reassign("__consumer_offsets", 0, &[2]).await;
     source.stop(2).await;
@@ -59,7 +60,7 @@ async fn a_switch_waits_for_a_partition_of_consumer_offsets_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_share_group_without_its_coordinator_is_named_and_stalls_no_other_group() {
+async fn a_share_group_without_a_coordinator_is_reported_and_blocks_no_other_group() {
     let (source, destination) = clusters("no-share-coordinator").await;
     share_group(&source, "workers", "orders").await;
     set_share_offset(&source, "workers", "orders", 0).await;

@@ -1,4 +1,4 @@
-//! Offsets and configs of consumer groups.
+//! Tests the sync of consumer offsets and group configs to the destination.
 
 mod deleted_groups;
 mod failovers;

@@ -1,4 +1,6 @@
-//! Committed offsets of consumer groups: which arrive at the destination, and which must not.
+//! Tests consumer offset sync: which committed offsets are copied to the destination, and which
+//! must not be. The sync runs in periodic passes called *rounds*. The slow tests at the end also
+//! cover group configs and Kafka Streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,10 +33,11 @@ use crate::support::steps::{
 };
 use crate::support::{HANG, pairs, poll_until};
 
-/// For tests that commit behind an open transaction.
+/// For tests that commit an offset beyond the start of an open transaction.
 const NO_WAIT: &str = "max_wait = \"0s\"";
 
-/// A mirror of these topics with groups whose names begin so, synced often.
+/// Starts a mirror of these topics that frequently syncs the groups whose names start with
+/// `groups`.
 fn start(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -44,7 +47,7 @@ fn start(
     start_with(source, destination, topics, groups, "")
 }
 
-/// The same with further `keys` of `[mirror.groups]`.
+/// Like `start`, with more settings for `[mirror.groups]` in `keys`.
 fn start_with(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -60,7 +63,7 @@ fn start_with(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_without_members_arrive_and_only_for_mirrored_topics() {
+async fn offsets_of_empty_groups_are_synced_for_mirrored_topics_only() {
     let (source, destination) = shared_pair().await;
     let topic = unique("memberless");
     let other = unique("unmirrored-other");
@@ -105,19 +108,19 @@ async fn groups_without_members_arrive_and_only_for_mirrored_topics() {
         .metric_sum("truemirror_group_offsets_committed_total", &[])
         .await;
     assert_eq!(after, before, "what has not changed is not committed again");
-    // Where the source's operator resets the group, so it is here.
+    // An offset reset on the source is synced too.
     commit(source, &group, &[(&topic, 0, 5)], "").await;
     wait_offset(destination, &group, &topic, 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
+async fn an_offset_beyond_the_end_of_the_copy_is_capped_until_the_records_arrive() {
     let (source, destination) = shared_pair().await;
     let topic = unique("beyond-end");
     let group = unique("beyond-end-g");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
-    // Records behind an open transaction are not copied.
+    // Records after the start of an open transaction are not copied.
     let options = ProducerOptions::default().transactional(&unique("beyond-end"));
     let producer = Producer::new(&source.direct_bootstrap(), &options).await;
     producer.begin().await;
@@ -133,7 +136,7 @@ async fn an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_reads_at_the_destination_keeps_its_place() {
+async fn offsets_of_groups_that_consume_on_the_destination_are_not_overwritten() {
     let (source, destination) = shared_pair().await;
     let topic = unique("local-reader");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -147,7 +150,7 @@ async fn whoever_reads_at_the_destination_keeps_its_place() {
     };
     let mut daemon = start(source, destination, &[&topic], "local-reader-g");
     arrives(source, destination, &[&topic]).await;
-    // One has read on and left, two are there.
+    // One group has consumed further and left. The other two have active members.
     commit(destination, gone, &[(&topic, 0, 80)], "").await;
     let mut members = Vec::new();
     for (group, protocol) in [(classic, "classic"), (consumer, "consumer")] {
@@ -176,7 +179,7 @@ async fn whoever_reads_at_the_destination_keeps_its_place() {
         assert_eq!(offset(destination, group, &topic, 0).await, Some(10));
     }
     assert_eq!(daemon.warnings(), Vec::<String>::new());
-    // Without members the source's offsets count again, where they are further.
+    // Once the members are gone, the source's offsets apply again if they are higher.
     drop(members);
     commit(source, gone, &[(&topic, 0, 90)], "").await;
     for (group, wanted) in [(gone, 90), (classic, 20), (consumer, 20)] {
@@ -185,7 +188,7 @@ async fn whoever_reads_at_the_destination_keeps_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_of_both_protocols_go_on_where_they_were() {
+async fn classic_and_consumer_protocol_groups_resume_from_their_synced_offsets() {
     let (source, destination) = shared_pair().await;
     let topic = unique("two-protocols");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -208,7 +211,7 @@ async fn groups_of_both_protocols_go_on_where_they_were() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarts_never_push_an_offset_back() {
+async fn restarts_never_move_a_synced_offset_backwards() {
     let (source, destination) = shared_pair().await;
     let topic = unique("restarts");
     let group = unique("restarts-g");
@@ -231,7 +234,7 @@ async fn restarts_never_push_an_offset_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others() {
+async fn a_stop_syncs_offsets_one_last_time_and_then_leaves_them_alone() {
     let (source, destination) = shared_pair().await;
     let one = unique("last-round-one");
     let two = unique("last-round-two");
@@ -240,7 +243,7 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
     }
-    // Only the round at the stop comes in time.
+    // With this interval, only the final sync of the stop can copy the offsets.
     let extra = format!("[mirror.groups]\ninterval = \"1h\"\ninclude = [\"{group}\"]\n");
     let from = source.bootstrap();
     let to = destination.bootstrap();
@@ -264,7 +267,7 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
             .ok_or_else(|| "no such line".to_owned())
     })
     .await;
-    // From here on it is the destination's.
+    // From here on, the offsets of this topic belong to the destination's consumers.
     reconfigure(&daemon, |file| file.set("mirror.groups.interval", "200ms"));
     restart(&mut daemon).await;
     commit(destination, &group, &[(&one, 0, 10)], "").await;
@@ -275,7 +278,7 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn share_groups_are_synced_by_their_own_calls() {
+async fn share_group_offsets_are_synced_with_the_share_group_apis() {
     // `share_groups` says why this test stays off the shared clusters.
     let lent = pairs::plain_pair().await;
     let source = lent.source;
@@ -298,7 +301,7 @@ async fn share_groups_are_synced_by_their_own_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reset_without_truemirror_arrives_and_a_moved_consumer_keeps_its_offset() {
+async fn after_downtime_a_source_reset_is_synced_but_a_moved_group_keeps_its_offset() {
     let (source, destination) = shared_pair().await;
     let topic = unique("down");
     let groups = ["quiet", "busy", "moved"].map(|name| format!("{topic}-{name}"));
@@ -310,7 +313,7 @@ async fn a_reset_without_truemirror_arrives_and_a_moved_consumer_keeps_its_offse
         commit(source, group, &[(&topic, 0, offset)], "").await;
         wait_offset(destination, group, &topic, offset).await;
     };
-    // The states of the partition must not count as records of the busy group.
+    // Wait first, so that the partition's own state records are not attributed to the busy group.
     wait_mirrored(&mut daemon, &topic, 0).await;
     sync(quiet, 90).await;
     sync(moved, 20).await;
@@ -343,7 +346,7 @@ async fn a_reset_without_truemirror_arrives_and_a_moved_consumer_keeps_its_offse
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_the_way_back_the_new_source_replaces_the_old_commits() {
+async fn on_failback_the_new_sources_offsets_replace_the_old_ones() {
     let (old, new) = shared_pair().await;
     let topic = unique("back");
     let groups = ["reset", "further"].map(|name| format!("{topic}-{name}"));
@@ -424,7 +427,7 @@ async fn wait_configs(cluster: &KafkaCluster, group: &str, wanted: &[&str]) {
 /// Api key of OffsetFetch.
 const OFFSET_FETCH: i16 = 9;
 
-/// Makes every group of an OffsetFetch answer an error.
+/// Gives every group in an OffsetFetch response this error code.
 fn refused_offsets(code: i16) -> Action {
     Action::ReplaceAnswer(on_answer(move |answer: &mut OffsetFetchResponse| {
         for group in &mut answer.groups {
@@ -435,7 +438,7 @@ fn refused_offsets(code: i16) -> Action {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
+async fn temporarily_unavailable_offsets_are_not_treated_as_absent() {
     let lent = pairs::proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -448,7 +451,8 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     commit(source, &group, &[(&topic, 0, 10)], "").await;
     let mut daemon = start_with(source, destination, &[&topic], "late-offsets-g", NO_WAIT);
     wait_offset(destination, &group, &topic, 10).await;
-    // An open commit in one partition hides no finished commit.
+    // A pending transactional offset in one partition must not hide the committed offset of
+    // another.
     let id = unique("late-offsets");
     let options = ProducerOptions::default().transactional(&id);
     let direct = source.direct_bootstrap();
@@ -473,7 +477,7 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     assert_eq!(offset(destination, &group, &topic, 0).await, Some(10));
     producer.commit().await;
     wait_offset(destination, &group, &topic, 40).await;
-    // And two that hear COORDINATOR_NOT_AVAILABLE instead of offsets.
+    // Then two rounds receive COORDINATOR_NOT_AVAILABLE instead of offsets.
     let refused = Rule::on(OFFSET_FETCH, refused_offsets(15));
     source.proxy().add_and_meet(refused).await;
     commit(source, &group, &[(&topic, 0, 50)], "").await;
@@ -496,12 +500,12 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
         [shown = done(&mut daemon, &["describe", "--mirror", "test"]).await],
         !shown.contains("mirror test, groups")
     );
-    // It passed, and nobody was woken for it.
+    // The error was transient, so no warning was logged.
     assert_eq!(daemon.warnings(), Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
+async fn offsets_are_synced_once_a_source_that_was_frozen_at_startup_recovers() {
     let lent = pairs::proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -531,7 +535,7 @@ mod long {
     use crate::support::streams::Count;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn configs_of_groups_follow_the_source_and_only_copies_are_removed() {
+    async fn group_configs_follow_the_source_and_only_synced_ones_are_removed() {
         const RESET: &str = "share.auto.offset.reset";
         const EARLIEST: &str = "share.auto.offset.reset=earliest";
         const OWN: &str = "share.isolation.level=read_committed";
@@ -654,7 +658,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_streams_application_counts_each_record_once_there_and_back() {
+    async fn a_streams_application_counts_each_record_once_across_failover_and_failback() {
         let options = |name| {
             ClusterOptions::version(name, "4.4.0")
                 .with("group.streams.initial.rebalance.delay.ms", "0")
@@ -695,7 +699,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {
+    async fn offsets_go_to_each_groups_coordinator_and_survive_its_restart() {
         let lent = protocol::proxied_pair().await;
         let source = lent.source;
         let destination = lent.destination;

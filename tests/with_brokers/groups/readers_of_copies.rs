@@ -1,4 +1,6 @@
-//! Groups that read a copy: they can move to its original, and they keep their place in a repair.
+//! Tests consumer groups that read a mirrored copy instead of the original topic. With two active
+//! clusters, their offsets are *carried* back to the original, so that they can move there. When a
+//! diverged copy is recreated, they keep their positions.
 
 use crate::eventually;
 use crate::security::acls::{self, ALL, ALLOW, GROUP, LITERAL, PREFIXED, TOPIC, rule};
@@ -70,7 +72,7 @@ impl<'c> Sites<'c> {
         commit(self.a, group, &[(&self.copy, 0, offset)], "words").await;
     }
 
-    /// Waits until a whole round of the mirror from `a` to `b` has seen the present commits.
+    /// Waits until a full sync round of the mirror from `a` to `b` has seen the current offsets.
     async fn wait_round(&self, b: &KafkaCluster) {
         wait_round(self.a, b, &self.topic, "a.").await;
     }
@@ -94,7 +96,7 @@ async fn wait_round(source: &KafkaCluster, destination: &KafkaCluster, topic: &s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_goes_to_the_original_and_moves_no_group_that_runs_there() {
+async fn offsets_on_a_copy_are_synced_to_the_original_unless_the_group_runs_there() {
     let (a, b) = shared_pair().await;
     let mut sites = Sites::start(a, b, "").await;
     let topic = sites.topic.clone();
@@ -141,7 +143,7 @@ async fn a_commit_goes_to_the_original_and_moves_no_group_that_runs_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_commit_is_carried_from_a_copy_that_differs_unnoticed() {
+async fn offsets_are_not_synced_back_from_a_copy_that_has_silently_diverged() {
     let (a, b) = shared_pair().await;
     let mut sites = Sites::start(a, b, "").await;
     let group = sites.group("reader");
@@ -157,7 +159,7 @@ async fn no_commit_is_carried_from_a_copy_that_differs_unnoticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_commit_is_carried_past_the_records_that_a_late_start_left_out() {
+async fn offsets_are_not_synced_back_from_a_copy_that_lacks_the_oldest_records() {
     let (a, b) = shared_pair().await;
     let sites = Sites::start(a, b, "start = 'latest'").await;
     let group = sites.group("reader");
@@ -172,7 +174,7 @@ async fn no_commit_is_carried_past_the_records_that_a_late_start_left_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_names_the_groups_whose_commit_may_not_be_carried() {
+async fn status_lists_the_groups_whose_offsets_an_acl_prevents_from_syncing_back() {
     let lent = acls::guarded_pair().await;
     let (a, b) = (lent.source, lent.destination);
     let topic = unique("uncarried");
@@ -226,7 +228,7 @@ async fn status_names_the_groups_whose_commit_may_not_be_carried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recreation_keeps_the_place_of_every_group_across_a_kill() {
+async fn recreating_a_topic_keeps_the_position_of_every_group_despite_a_kill() {
     let lent = proxied_pair().await;
     let (source, destination) = (lent.source, lent.destination);
     let topic = unique("kept-groups");
@@ -278,7 +280,7 @@ async fn a_recreation_keeps_the_place_of_every_group_across_a_kill() {
         );
     }
 
-    // The first process deletes the topic, and dies before any group has a commit again.
+    // The first process deletes the topic, and dies before any group's offset is restored.
     let proxy = destination.proxy();
     proxy.add(Rule::on(OFFSET_COMMIT, Action::CutRequest));
     let mut daemon = Daemon::start(&file);

@@ -1,4 +1,5 @@
-//! Share groups: their topics keep their batches, and a switch brings no finished record again.
+//! Tests share groups. truemirror must not merge the batches of their topics, and a switch must not
+//! redeliver records that were already acknowledged.
 //!
 //! These tests stay off the shared clusters. A stop waits for the offsets of all selected groups, so
 //! a slow share coordinator would delay the stops of other tests.
@@ -18,7 +19,7 @@ use crate::support::status::wait_rounds;
 use crate::support::steps::{arrives, produce};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
+async fn batches_are_not_merged_in_share_group_topics_or_excluded_topics() {
     let lent = plain_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -56,7 +57,7 @@ async fn batches_are_not_joined_for_a_share_group_nor_in_an_excluded_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_without_lag_gets_the_end_and_a_switch_counts_the_repeats_of_the_others() {
+async fn a_share_group_without_lag_is_synced_to_the_end_and_a_switch_counts_redeliveries() {
     let lent = plain_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -106,7 +107,7 @@ mod long {
     use crate::support::steps::wait_in;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn no_finished_record_comes_again_there_and_back_twice() {
+    async fn repeated_switches_redeliver_no_acknowledged_record() {
         let lent = plain_pair().await;
         let mut active = lent.source;
         let mut standby = lent.destination;

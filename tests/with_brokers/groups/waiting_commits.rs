@@ -1,4 +1,7 @@
-//! Commits wait for the records that were written before them, and busy groups are copied often.
+//! Tests the timing of consumer offset sync. An offset waits until the records that were written
+//! before it, in any topic, have been mirrored. Otherwise an application could skip input whose
+//! output is lost in a failover. Busy groups are synced more often than the periodic *round* over
+//! all groups.
 
 use std::slice::from_ref;
 
@@ -16,7 +19,7 @@ use crate::support::steps::{arrives, produce, restart, restart_without_source, t
 
 const FAILOVER: [&str; 6] = ["failover", "--mirror", "test", "--all", "--yes", "--wait"];
 
-/// An application whose group has read 10 of 100 orders, and whose commit has arrived.
+/// An application whose group has read 10 of 100 orders, and whose offset has been synced.
 struct Billing {
     source: &'static KafkaCluster,
     destination: &'static KafkaCluster,
@@ -74,7 +77,8 @@ impl Billing {
         offset(self.destination, &self.group, &self.orders, 0).await
     }
 
-    /// Writes invoices behind an open transaction, so that they are not copied before its end.
+    /// Writes invoices after the start of an open transaction, so that they are not copied until it
+    /// ends.
     async fn write_held_invoices(&self) -> Producer {
         let options = ProducerOptions::default().transactional(&self.invoices);
         let other = Producer::new(&self.source.direct_bootstrap(), &options).await;
@@ -84,8 +88,8 @@ impl Billing {
         other
     }
 
-    /// Returns when a round has read all earlier commits of the source. A new group gets the start
-    /// of the log in its first round.
+    /// Returns when a sync round has read all offsets committed on the source so far. It detects
+    /// this with a new group, which gets the log start offset in its first round.
     async fn await_round(&self, name: &str) {
         let group = format!("{}-{name}", self.group);
         commit(self.source, &group, &[(&self.orders, 0, 70)], "").await;
@@ -119,7 +123,7 @@ impl Billing {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
+async fn offsets_and_log_start_wait_for_the_applications_output_even_in_a_failover() {
     let mut billing = Billing::start("held", "interval = '200ms'\nmax_wait = '1h'").await;
 
     let other = billing.write_held_invoices().await;
@@ -129,7 +133,7 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
     other.commit().await;
     billing.await_commit(20).await;
 
-    // A lowered commit does not wait.
+    // An offset that moves backwards does not wait.
     let _other = billing.write_held_invoices().await;
     billing.commit(15).await;
     billing.await_commit(15).await;
@@ -157,7 +161,7 @@ async fn a_commit_and_a_purge_wait_for_the_output_also_through_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_is_behind_for_too_long_is_named_until_it_has_caught_up() {
+async fn a_topic_that_lags_beyond_max_wait_is_reported_until_it_catches_up() {
     let mut billing = Billing::start("overdue", "interval = '200ms'\nmax_wait = '1s'").await;
     let invoices = billing.invoices.clone();
 
@@ -185,7 +189,7 @@ async fn a_topic_that_is_behind_for_too_long_is_named_until_it_has_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_brings_the_last_commit_and_the_start_of_the_log() {
+async fn a_switch_syncs_the_final_offset_and_the_log_start_offset() {
     let mut billing = Billing::start("switched", "interval = '200ms'\nmax_wait = '1h'").await;
     billing.commit(40).await;
     trim(billing.source, &billing.orders, 40).await;
@@ -197,7 +201,7 @@ async fn a_switch_brings_the_last_commit_and_the_start_of_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_group_is_copied_between_the_rounds_for_all_groups() {
+async fn a_busy_group_is_synced_more_often_than_the_full_offset_sync() {
     let mut billing = Billing::start("busy", "").await;
     let name = "truemirror_sync_last_success_timestamp_seconds";
 
@@ -224,7 +228,7 @@ async fn a_busy_group_is_copied_between_the_rounds_for_all_groups() {
         "{status}"
     );
 
-    // The commits in a paused topic stay behind, by an unknown time.
+    // The offsets of a paused topic are stale by an unknown amount of time.
     topic_command(&mut billing.daemon, "pause", &billing.orders).await;
     eventually!(
         "the age is unknown",

@@ -1,4 +1,5 @@
-//! The guide to daily operations, on the pair that its own guide has set up.
+//! Runs the commands in `docs/guide/daily-operations.md` against real clusters, and compares their
+//! output with the page. The clusters are first set up by following `docs/guide/pair.md`.
 
 mod long {
     use crate::manual::page::Page;

@@ -1,4 +1,5 @@
-//! The guide of a migration: three teams move in three waves, while the other teams keep working.
+//! Runs the commands in `docs/guide/migration.md` against real clusters. Three teams move from the
+//! cluster `old` to `new` in three waves, while the other teams keep working.
 
 use std::collections::BTreeSet;
 
@@ -34,10 +35,10 @@ const SEARCH: Team = Team {
 };
 const TEAMS: [Team; 3] = [SHOP, BILLING, SEARCH];
 
-/// The producers rest at this count while the guide shows numbers.
+/// The producers pause at this count while the guide shows record counts.
 const FIRST_RECORDS: usize = 20;
 
-/// A team writes so many records right after its move, and then rests again.
+/// A team writes this many records right after its move, and then pauses again.
 const RECORDS_AFTER_MOVE: usize = 5;
 
 struct Migration {
@@ -52,7 +53,7 @@ fn topics() -> impl Iterator<Item = &'static str> {
 }
 
 impl Migration {
-    /// All teams work on old.
+    /// Starts both clusters, with all teams working on `old`.
     async fn start() -> Self {
         let users = TEAMS.map(|team| team.name);
         let (old, new) = tokio::join!(Site::start("old", &users), Site::start("new", &users));
@@ -117,7 +118,7 @@ impl Migration {
         }
     }
 
-    /// Moves the team with this position in `TEAMS`, and waits until it works on new.
+    /// Moves the team at this position in `TEAMS`, and waits until it works on `new`.
     async fn move_team(&mut self, wave: usize, switch: impl AsyncFnOnce(&Terminal) -> String) {
         let application = &mut self.applications[wave];
         application.stop().await;
@@ -341,7 +342,7 @@ mod long {
             .enter("truemirror switch --to new --topics orders --fence --yes")
             .await;
 
-        // The test is a super user, which no write fence stops.
+        // The test is a superuser, so the write fence does not stop it.
         produce(&new.kafka, "orders", 0, &[TestRecord::new("a", "on time")]).await;
         produce(&old.kafka, "orders", 0, &[TestRecord::new("b", "late")]).await;
         terminal
@@ -381,7 +382,7 @@ mod long {
         for team in TEAMS {
             migration.revoke(team).await;
         }
-        // The watch for late records must first see that the new offsets on old are copies.
+        // The check for late records must first see that the new offsets on `old` are copies.
         terminal.wait_for("truemirror finish --dry-run").await;
         let printed = terminal.enter("truemirror finish --yes").await;
         migration.remove_truemirror(&printed).await;

@@ -1,5 +1,7 @@
-//! A pair whose clients share an address, with only the documented permissions. The fault scenario
-//! `one-address` has the running clients.
+//! Tests two mirrored clusters whose clients share one bootstrap address, with only the documented
+//! permissions. `truemirror follow` must point the address at the active cluster, and the *read
+//! fence* (deny ACLs) must keep consumers off the standby. The fault scenario `one-address` covers
+//! this with running clients.
 
 mod long {
     use crate::eventually;
@@ -31,7 +33,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_address_and_the_read_fence_follow_a_switch_and_a_failover() {
+    async fn the_shared_address_and_the_read_deny_acls_follow_a_switch_and_a_failover() {
         let pair = &mut SecuredPair::start().await;
         Box::pin(set_up(pair)).await;
         let SecuredPair {

@@ -1,4 +1,5 @@
-//! The page for one-way mirrors and for a pair of two files.
+//! Runs the commands in `docs/runbook/way-back.md` against real clusters: failover and failback
+//! with a one-way mirror, and with two mirrors that have separate configuration files.
 
 use super::page::Page;
 use super::terminal::{CONFIG, HAS_TASKS, Running, Terminal};
@@ -65,8 +66,8 @@ fn with_free_listener(mut file: String) -> String {
     file
 }
 
-/// Fails over, and goes back with records that only east has. `policy` edits the file of the way
-/// back. Returns the plan of that file.
+/// Fails over, and then fails back while `east` has records that were never mirrored. `policy`
+/// edits the configuration of the reverse mirror. Returns the plan for that configuration.
 async fn fail_over_and_go_back(lent: &LentPair, policy: impl FnOnce(String) -> String) -> String {
     let (east, west) = (lent.source, lent.destination);
     let FirstDirection {
@@ -114,7 +115,7 @@ async fn fail_over_and_go_back(lent: &LentPair, policy: impl FnOnce(String) -> S
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_rescues_records_and_the_first_direction_continues() {
+async fn failback_rescues_records_and_the_original_direction_then_resumes() {
     Box::pin(fail_over_and_go_back(&proxied_pair().await, |file| file)).await;
 }
 
@@ -124,7 +125,7 @@ mod long {
     use crate::support::steps::end_of;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_way_back_truncates_with_the_table_of_the_reference() {
+    async fn failback_truncates_with_the_example_config_from_the_reference() {
         let lent = plain_pair().await;
         let reference = include_str!("../../../docs/reference/divergence.md");
         let (_, example) = reference.split_once("```toml\n").unwrap();
@@ -150,7 +151,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_pair_of_two_files_goes_there_and_back() {
+    async fn a_pair_with_two_config_files_switches_over_and_back() {
         let lent = proxied_pair().await;
         let (east, west) = (lent.source, lent.destination);
         let FirstDirection {

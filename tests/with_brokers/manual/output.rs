@@ -1,4 +1,5 @@
-//! Compares the output on a page with the real output of its command.
+//! Compares the output that a page of the manual shows with the real output of its command. Times,
+//! durations, whitespace and lines that the page replaces with `...` may differ.
 
 use std::sync::LazyLock;
 
@@ -14,7 +15,7 @@ static VARYING: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&format!("{time}|{duration}")).unwrap()
 });
 
-/// Lines and columns are left out, because a longer value moves them.
+/// Ignores line breaks and column widths, because a longer value shifts them.
 fn words(text: &str) -> String {
     let joined = Vec::from_iter(text.split_whitespace()).join(" ");
     VARYING.replace_all(&joined, "#").into_owned()

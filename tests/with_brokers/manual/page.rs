@@ -1,4 +1,5 @@
-//! Reads the steps of a page of the manual. Must not run them.
+//! Parses a page of the manual into *steps*: a block of shell commands, and the output shown below
+//! it. `Terminal` runs the steps.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -16,7 +17,7 @@ pub(crate) struct Step {
     pub(crate) command: String,
     pub(super) shown: Option<String>,
     file: PathBuf,
-    /// The number of steps in front of this one on its page.
+    /// The number of steps before this one on its page.
     position: usize,
 }
 
@@ -61,7 +62,8 @@ impl Page {
         steps.map(|step| step.command + "\n").collect()
     }
 
-    /// The remaining commands, with `bootstrap` in place of west. That listener needs no login.
+    /// The remaining commands, with `bootstrap` in place of `west`. That listener needs no
+    /// authentication.
     pub(crate) fn script_for(self, bootstrap: &str) -> String {
         let example = "kafka-west:9093 --command-config west-admin.properties";
         self.script().replace(example, bootstrap)

@@ -1,4 +1,6 @@
-//! The guide and the runbook of a pair. Each page begins in the state that the last one has left.
+//! Runs the guide and the runbook pages for a pair (two mirrors in opposite directions) against
+//! real clusters, and compares the output with the pages. Each page starts in the state that the
+//! previous one left.
 
 use super::page::Page;
 use super::secured_pair::{CANARY, ORDERS, SecuredPair};
@@ -10,7 +12,7 @@ use crate::support::producer::records;
 use crate::support::steps::{arrives, end_of, produce, wait_config};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pages_of_a_pair_work_and_show_the_real_output() {
+async fn the_pair_guide_and_runbook_work_and_show_the_real_output() {
     let pair = &mut SecuredPair::start().await;
 
     Box::pin(set_up(pair)).await;
@@ -187,7 +189,7 @@ async fn end_a_conflict(pair: &mut SecuredPair) {
     assert_both_have_orders(pair, 125 + 10 + 30).await;
 }
 
-/// east must be active. Also waits until the pair has no task.
+/// `east` must be active. Also waits until `status` needs no action.
 async fn assert_both_have_orders(
     SecuredPair {
         east,
@@ -212,7 +214,8 @@ async fn recover_a_failed_partition(
 ) {
     let mut page = Page::read("docs/runbook/failed.md");
 
-    // Without a record to append, truemirror would miss the copy only at its next refresh.
+    // Without a record to append, truemirror would not notice the deleted copy until its next
+    // metadata refresh.
     let record = records(1, 1);
     west.kafka.delete_topic(CANARY).await;
     produce(&east.kafka, CANARY, 0, &record).await;

@@ -1,5 +1,6 @@
-//! Migrations to a cluster that somebody else operates, from `init` to `finish`. The tenant follows
-//! only printed remedies, and `check` must predict the outcome of each topic.
+//! Tests migrations to a managed cluster with restrictions (topic policies, limited ACL support),
+//! from `init` to `finish`. The simulated tenant applies only the remedies that truemirror prints,
+//! and `check` must predict the outcome for each topic.
 
 mod long {
     use kafka_protocol::messages::ApiVersionsResponse;
@@ -68,7 +69,8 @@ mod long {
     }
 
     impl Tenant {
-        /// The team `shop` works on old. Each broker of old leads `orders` or follows it.
+        /// Starts both clusters, with the team `shop` working on `old`. Every broker of `old` has a
+        /// replica of `orders`.
         async fn start(
             old: impl FnOnce(ClusterOptions) -> ClusterOptions,
             new: impl FnOnce(ClusterOptions) -> ClusterOptions,
@@ -134,7 +136,8 @@ mod long {
                 .await;
         }
 
-        /// The operator of new grants truemirror its topics and groups, but nothing on the cluster.
+        /// The operator of `new` grants truemirror its topics and groups, but nothing on the
+        /// cluster resource.
         async fn grant_topics_and_groups(&self) {
             let grants = [TOPIC, GROUP]
                 .map(|kind| rule((kind, "*", LITERAL), "truemirror", "*", ALL, ALLOW));
@@ -209,7 +212,7 @@ mod long {
             }
         }
 
-        /// Switches all topics, and finishes. The team goes on at its offset.
+        /// Switches all topics and runs `finish`. The team resumes from its committed offset.
         async fn complete(&mut self) {
             self.terminal.wait_for("truemirror check").await;
             self.terminal
@@ -230,7 +233,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_cluster_that_is_open_by_default_locks_nobody_out() {
+    async fn acl_sync_locks_nobody_out_of_a_cluster_that_allows_everyone_by_default() {
         let open = |options: ClusterOptions| {
             options
                 .with("allow.everyone.if.no.acl.found", "true")
@@ -283,7 +286,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_policy_with_few_configs_and_capped_sizes_stops_only_a_large_batch() {
+    async fn a_restrictive_topic_policy_blocks_only_the_topic_with_an_oversized_batch() {
         const BATCH_CAP: i64 = 2_000_003;
         const DAY_MS: i64 = 86_400_000;
 
@@ -353,7 +356,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn without_acl_requests_and_cluster_permissions_plain_topics_migrate() {
+    async fn plain_topics_migrate_without_acl_apis_or_cluster_permissions() {
         const ACL_APIS: [i16; 3] = [29, 30, 31];
 
         let mut tenant = Box::pin(Tenant::start(|options| options, |options| options)).await;

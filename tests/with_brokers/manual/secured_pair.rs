@@ -1,5 +1,5 @@
-//! The clusters east and west of the manual, with logins and ACLs, and the faults that hit them.
-//! truemirror has no right until a page grants it.
+//! Provides the clusters `east` and `west` from the manual, with SASL and ACLs, and simulates their
+//! outages. truemirror has no permissions until a step of a page grants them.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -102,7 +102,7 @@ impl Site {
         }
     }
 
-    /// Gives the terminal the address and the logins of this cluster.
+    /// Gives the terminal the address and the credentials of this cluster.
     pub(super) async fn add_to(&self, terminal: &mut Terminal) {
         let (name, address) = (self.name, self.kafka.bootstrap());
         self.create_users(terminal).await;

@@ -1,4 +1,5 @@
-//! The application of a team: a producer and a consumer of librdkafka, with the team's own login.
+//! Simulates one team's application in the migration tests: a librdkafka producer and consumer with
+//! the team's own credentials. It checks that every record arrives once and in order.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -113,7 +114,7 @@ impl Application {
         self.running = Some((stop, task));
     }
 
-    /// Fails if a broker has refused any request of the application.
+    /// Stops the application. Fails if a broker has rejected any of its requests.
     pub(super) async fn stop(&mut self) {
         let (stop, task) = self.running.take().unwrap();
         drop(stop);

@@ -1,4 +1,5 @@
-//! Runs the steps of a page as an operator does, and checks their exit codes and their output.
+//! Runs the shell commands from a page of the manual as an operator would, and checks their exit
+//! codes and their output against the page.
 
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -124,14 +125,14 @@ impl Terminal {
         .await;
     }
 
-    /// Runs a command that is no step of a page. It must succeed.
+    /// Runs a command that is not on a page. It must succeed.
     pub(super) async fn enter(&self, line: &str) -> String {
         let outcome = self.execute(line).await;
         assert_eq!(outcome.code, Some(0), "{line}\n{}", outcome.printed);
         outcome.printed
     }
 
-    /// Repeats a command that is no step of a page, until it succeeds.
+    /// Repeats a command that is not on a page until it succeeds.
     pub(super) async fn wait_for(&self, line: &str) {
         eventually!(
             line,
@@ -140,7 +141,7 @@ impl Terminal {
         );
     }
 
-    /// Starts a command that does not end by itself. Its output is appended to the file `log`.
+    /// Starts a long-running command. Its output is appended to the file `log`.
     pub(super) fn start(&self, line: &str, log: &str) -> Running {
         let arguments = ["-c".to_owned(), self.script(&format!("exec {line}"))];
         Running(process::spawn_logged("bash", &arguments, &self.path(log)))
@@ -207,7 +208,7 @@ impl Drop for Terminal {
     }
 }
 
-/// A progress bar erases itself with escape sequences, so only the text behind them stays.
+/// A progress bar erases itself with escape sequences, so only the text after them remains.
 fn visible_text(screen: &[u8]) -> String {
     let erased = Regex::new(r"(?m)^.*\x1b\[\d*[A-Z]|\r").unwrap();
     erased

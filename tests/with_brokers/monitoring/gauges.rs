@@ -1,5 +1,6 @@
-//! Monitoring of a running daemon on real Kafka: the gauges of the group and of the state topic,
-//! and the status.
+//! Tests the gauges and the status that describe a deployment: the group that the truemirror
+//! processes form, the state topic in which they store their state, and the desired state of each
+//! partition.
 
 use serde_json::{Value, json};
 
@@ -10,7 +11,8 @@ use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::settings::Settings;
 use crate::support::status::{partition, wait_mirrored};
 
-/// A sidecar beside a broker, with lines of its own in its mirror's retry table.
+/// Starts a process that is configured as running next to this broker. `retry` has extra lines for
+/// `[mirror.retry]`.
 fn sidecar(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -44,7 +46,7 @@ async fn wait_for(daemon: &mut Daemon, wanted: &[Series<'_>]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_see_the_group_the_states_and_what_is_wanted() {
+async fn metrics_and_status_show_group_members_state_partitions_and_desired_states() {
     let (source, destination) = shared_pair().await;
     let topic = unique("watched");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -83,7 +85,7 @@ async fn operators_see_the_group_the_states_and_what_is_wanted() {
     let shown = partition(&status, &topic, 0).unwrap();
     assert_eq!(shown["desired_state"], "MIRRORING");
 
-    // Another with another file, beside a broker that is not there.
+    // A second process with a different configuration, next to a broker that does not exist.
     let mut other = sidecar(source, destination, &topic, 9, "max_attempts = 7");
     for daemon in [&mut one, &mut other] {
         let seen: &[Series<'_>] = &[
@@ -113,7 +115,7 @@ async fn operators_see_the_group_the_states_and_what_is_wanted() {
         ]
     );
 
-    // Its place is kept for a restart, until its session is over.
+    // The killed process keeps its membership for a restart until its session expires.
     one.kill();
     let alone: &[Series<'_>] = &[
         ("group_members", &[], 1.0),

@@ -1,4 +1,5 @@
-//! The story that the log of a site tells afterwards.
+//! Tests that the log is a usable audit trail. It must show every operator command, every change
+//! between active and standby, and every repair, but no record contents.
 
 use regex::Regex;
 
@@ -24,7 +25,7 @@ fn story(daemon: &Daemon) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_has_each_command_role_and_repair_but_no_record() {
+async fn the_log_shows_commands_role_changes_and_repairs_but_no_record_contents() {
     const SETTINGS: &str =
         "[mirror.policy]\non_divergence = \"recreate\"\n[log]\nhide_records = true";
     let (source, destination) = shared_pair().await;

@@ -1,5 +1,5 @@
-//! Metrics and load of a running mirror: lag, topics that come and go, idle partitions, many topics
-//! and a restarted broker.
+//! Tests the metrics and the resource use of a running mirror: lag, topics that are created or
+//! deleted, idle partitions, hundreds of topics, and a broker restart.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::support::status::{
 use crate::support::steps::{all_flow, arrives, produce, restart, start};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_partition_counts_for_itself() {
+async fn each_partition_has_its_own_metrics() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 3, 1, &[]).await;
@@ -34,7 +34,7 @@ async fn every_partition_counts_for_itself() {
     for (index, wanted) in [("0", 10.0), ("1", 20.0), ("2", 0.0)] {
         wait_mirrored(&mut daemon, &topic, index.parse().unwrap()).await;
         let labels = [("topic", topic.as_str()), ("partition", index)];
-        // A status that shows a new state may come before the gauges are renewed.
+        // The status may show a new state before the gauges are updated.
         eventually!(
             "counters and gauges",
             [found = [
@@ -50,7 +50,7 @@ async fn every_partition_counts_for_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_topic_has_no_series() {
+async fn metrics_of_a_deleted_topic_are_removed() {
     let (source, destination) = shared_pair().await;
     let kept = unique("topic-kept");
     let removed = unique("topic-removed");
@@ -81,7 +81,7 @@ async fn ends_of(cluster: &KafkaCluster, topic: &str) -> (i64, i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_transaction_is_undecided_and_no_lag() {
+async fn records_beyond_the_last_stable_offset_do_not_count_as_lag() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -122,7 +122,7 @@ async fn an_open_transaction_is_undecided_and_no_lag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_that_are_created_later_are_found_the_empty_ones_too() {
+async fn topics_created_later_are_mirrored_even_if_they_are_empty() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
     let one = format!("{prefix}-1");
@@ -151,7 +151,7 @@ async fn topics_that_are_created_later_are_found_the_empty_ones_too() {
     }
 }
 
-/// Within one refresh (1 s), and what busy cores need besides.
+/// Waits for the copy, which takes one metadata refresh (1 s) plus any delay on a busy machine.
 async fn arrives_soon(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
     let from = source.bootstrap();
     let to = destination.bootstrap();
@@ -159,7 +159,7 @@ async fn arrives_soon(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_nothing_to_copy_there_are_few_requests_and_little_work() {
+async fn an_idle_mirror_sends_few_requests_and_uses_little_cpu() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -234,7 +234,7 @@ async fn assert_quiet(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hundreds_of_topics_are_mirrored_side_by_side() {
+async fn hundreds_of_topics_are_mirrored_with_bounded_memory_and_open_files() {
     const PARTITIONS: i32 = 10;
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
@@ -260,8 +260,7 @@ async fn hundreds_of_topics_are_mirrored_side_by_side() {
     mirrored(&mut daemon, 2 * all).await;
     let pid = daemon.pid().unwrap();
     let grown = resident_bytes(pid).unwrap().saturating_sub(rss);
-    // Records in memory up to the limit, and what a partition costs with its metrics and its place
-    // in the status.
+    // Allow for buffered records up to the limit, plus each partition's metrics and status entry.
     let limit = (48 << 20) + all as u64 * (16 << 10);
     assert!(
         grown < limit,

@@ -1,4 +1,5 @@
-//! The Grafana board and the alert rules on a real Prometheus that scrapes a running mirror.
+//! Tests the Grafana dashboard and the alert rules on a real Prometheus that scrapes a running
+//! mirror.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +23,8 @@ const EMPTY_WHILE_WELL: [&str; 5] = [
     "Open transactions",
 ];
 
-/// Title and expression of every query of the board, as Grafana sends it with all mirrors and
-/// topics chosen.
+/// Collects the title and expression of every dashboard query, as Grafana sends it with all mirrors
+/// and topics selected.
 fn queries(panels: &Value, found: &mut Vec<(String, String)>) {
     for panel in panels.as_array().into_iter().flatten() {
         let title = panel["title"].as_str().unwrap_or_default();
@@ -39,7 +40,7 @@ fn queries(panels: &Value, found: &mut Vec<(String, String)>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_query_of_the_board_and_every_alert_works_on_a_mirror() {
+async fn every_dashboard_query_and_alert_rule_works_against_a_running_mirror() {
     let (source, destination) = shared_pair().await;
     let topic = unique("prometheus");
     source.create_topic(&topic, 2, 1, &[]).await;

@@ -1,4 +1,5 @@
-//! The status page of real processes. `tests/without_brokers` has the other tests of the page.
+//! Tests the HTML status page, in a browser, against processes that mirror real clusters. The other
+//! tests of the page are in `tests/without_brokers`.
 
 use crate::eventually;
 use crate::failback::pairs::{start_pair, wait_standing_by};
@@ -64,7 +65,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
     daemon.wait_until("the source is gone", is_gone).await;
     let page = shows(&mut daemon, "0 of 2 partitions are mirroring", "1 WAITING").await;
-    // The listener has a port of the system.
+    // The listener's port is assigned by the operating system.
     let failover = "truemirror failover --mirror test --all --server 127.0.0.1:";
     let commands = commands(&page);
     assert!(
@@ -74,14 +75,14 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_active_site_shows_the_partitions_the_commits_and_the_page_of_the_standby() {
+async fn the_active_sites_page_shows_the_standbys_partitions_offsets_and_link() {
     let (source, destination) = shared_pair().await;
     let topic = unique("pair-page");
     source.create_topic(&topic, 2, 1, &[]).await;
     let (mut standby, mut active) = start_pair(source, destination, &[&topic], "").await;
     wait_mirrored(&mut standby, &topic, 0).await;
 
-    // A process names its page by the configuration, so port 0 will not do.
+    // A process advertises its page with the configured address, so it cannot use port 0.
     let address = format!("127.0.0.1:{}", free_port());
     reconfigure(&standby, |file| file.set("http.bind", &address));
     restart(&mut standby).await;
@@ -170,7 +171,7 @@ mod long {
     }
 
     #[tokio::test]
-    async fn the_page_speaks_for_all_processes_and_names_a_missing_one() {
+    async fn the_status_page_covers_all_processes_and_reports_a_missing_one() {
         const WELL: &str = "4 of 4 partitions are mirroring. If the source went down now, no \
                             records would be lost.";
         let (source, destination) = shared_pair().await;
@@ -193,7 +194,7 @@ mod long {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_topic_that_takes_no_writes_is_a_task() {
+async fn the_status_page_reports_an_unwritable_state_topic() {
     let (source, destination) = shared_pair().await;
     let topic = unique("unwritable");
     source.create_topic(&topic, 1, 1, &[]).await;

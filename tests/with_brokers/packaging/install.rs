@@ -1,5 +1,6 @@
-//! The Debian package, the tarball and the result of `cargo install` at work on a new system, which
-//! `tests/deploy/install` makes. Must not use the program of this build.
+//! Installs the Debian package, the tarball and the result of `cargo install` on a fresh system,
+//! which `tests/deploy/install` creates, and mirrors a topic with each. The binary of the current
+//! build is not used.
 
 /// For `tests/run full`: a release build, and a download of Debian.
 mod long {

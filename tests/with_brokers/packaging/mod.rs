@@ -1,3 +1,3 @@
-//! The installed packages at work.
+//! Tests that the installed packages can mirror between real clusters.
 
 mod install;

@@ -1,5 +1,5 @@
-//! Deployments that know nothing of each other at one destination, and a host whose clock is wrong.
-//! Must not look into the daemon.
+//! Tests two independent deployments that share one destination, and a host whose clock is wrong.
+//! The tests observe only the commands, the log and the clusters.
 
 use truemirror_domain::state_topic::route::of_mirror;
 
@@ -39,14 +39,14 @@ async fn two_deployments_with_different_mirrors_work_in_one_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failover_works_if_the_state_topic_refuses_the_time_of_the_host() {
+async fn a_failover_works_if_the_state_topic_rejects_the_hosts_timestamps() {
     let (source, destination) = shared_pair().await;
     let topic = unique("clock");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let states = state_topic(&[&topic]);
-    // No clock is right for this topic: it refuses every time in the past, and the time of a record
-    // is past when it arrives.
+    // This topic rejects any clock: it accepts no timestamp in the past, and a record's timestamp
+    // is in the past by the time it arrives.
     let strict = [("message.timestamp.before.max.ms", "0")];
     make_state_topic(destination, &states, 4, &strict).await;
     let mut daemon = start(source, destination, &[&topic]);

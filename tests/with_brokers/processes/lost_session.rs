@@ -1,4 +1,6 @@
-//! A process that has lost its membership forgets its offsets, while its fetch sessions live on.
+//! Tests a process that is frozen until it loses its group membership. It then forgets the offsets
+//! of its partitions, while its incremental fetch sessions stay alive and do not repeat them. It
+//! must still learn the lag of an idle partition again.
 
 use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::Value;
@@ -12,7 +14,7 @@ use crate::support::settings::Settings;
 use crate::support::status::partition;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_partition_learns_its_lag_again() {
+async fn an_idle_partition_reports_its_lag_again_after_the_group_session_is_lost() {
     let (source, destination) = shared_pair().await;
     let topic = unique("lost-session");
     source.create_topic(&topic, 1, 1, &[]).await;

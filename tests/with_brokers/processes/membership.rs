@@ -1,5 +1,8 @@
-//! Members of the group against real Kafka: who gets what, who gets it next, and that nobody ever
-//! has the same. Must not know how a member works: it sees what those see who do the work.
+//! Tests the Kafka group through which truemirror processes (*sidecars*) share partitions: how
+//! partitions are assigned and handed over, and that no two members ever own the same one. A member
+//! *may decide* about a partition only while its lease, which heartbeats renew, is valid.
+//!
+//! The tests use only `GroupHandle`, as the real workers do.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -49,17 +52,17 @@ async fn shared() -> &'static Shared {
 #[derive(Default)]
 struct Ledger {
     owners: HashMap<TopicPartition, (usize, GroupHandle)>,
-    /// Partitions that two had at the same time and could both decide about.
+    /// Partitions that two members owned at the same time, both with a valid lease.
     faults: Vec<String>,
     /// The partitions that sidecars have lost, each with the sidecar's id.
     losses: Vec<(String, TopicPartition)>,
-    /// Since when something has been nobody's because it was given up, and the longest that
-    /// anything was.
+    /// When each currently unowned partition was released. `longest_pause` is the longest time that
+    /// any partition stayed unowned.
     given_up: HashMap<TopicPartition, Instant>,
     longest_pause: Duration,
 }
 
-/// One process that takes part.
+/// One member of the group.
 struct Sidecar {
     id: String,
     handle: GroupHandle,
@@ -77,7 +80,7 @@ impl Sidecar {
         held(&self.now())
     }
 
-    /// As a power cut would: whatever it was doing, it does no more.
+    /// Stops the member abruptly, as a power failure would.
     async fn kill(mut self) {
         self.member.shutdown().await;
         self.worker.shutdown().await;
@@ -110,11 +113,11 @@ struct Fleet {
     kafka: &'static KafkaCluster,
     group: String,
     session: Duration,
-    /// Giving something up takes up to so long.
+    /// The longest time that releasing a partition takes.
     slowness: Duration,
     /// A sidecar loses a partition that it has not released within this time.
     give_up_timeout: Duration,
-    /// How often the sidecar of an id has moved to another address.
+    /// How often each sidecar has moved to another address.
     moved: BTreeMap<String, u16>,
     wanted: watch::Sender<Wanted>,
     ledger: Arc<Mutex<Ledger>>,
@@ -178,7 +181,7 @@ impl Fleet {
         }
     }
 
-    /// Where the sidecar of an id is known to listen.
+    /// Returns the advertised address of a sidecar.
     fn address(&self, id: &str) -> String {
         format!("{id}.example:{}", 9001 + self.moved.get(id).unwrap_or(&0))
     }
@@ -198,7 +201,7 @@ impl Fleet {
         work.map(|work| work.partition.clone()).collect()
     }
 
-    /// Waits until all work is done by these, as `right` wants it.
+    /// Waits until these sidecars own all the work and `right` accepts the assignment.
     async fn settled<F>(&self, what: &str, sidecars: &[&Sidecar], right: F) -> Duration
     where
         F: Fn() -> Result<(), String>,
@@ -228,8 +231,8 @@ impl Fleet {
         assert!(ledger.faults.is_empty(), "{:#?}", ledger.faults);
     }
 
-    /// The longest that anything was nobody's between being given up and being taken over, since
-    /// the last question.
+    /// Returns the longest time that a partition was unowned during a handover, since the last
+    /// call.
     fn longest_pause(&self) -> Duration {
         std::mem::take(&mut self.ledger.lock().unwrap().longest_pause)
     }
@@ -239,7 +242,8 @@ impl Fleet {
     }
 }
 
-/// Does what the group wants, in the order in which a careful worker does it, and keeps the ledger.
+/// Simulates a worker: takes and releases partitions as the group assigns them, and records that in
+/// the ledger.
 async fn work(
     process: usize,
     id: String,
@@ -316,7 +320,7 @@ fn sizes(sidecars: &[&Sidecar]) -> Vec<(usize, usize)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_gets_everything_two_share_evenly_and_who_leaves_hands_over() {
+async fn members_share_partitions_evenly_and_a_leaving_member_hands_them_over() {
     let (_, kafka) = shared_pair().await;
     // No session ends during this test, so only the member's leave can cause the handover.
     let mut fleet = Fleet::new(kafka, "even", 3 * HANG);
@@ -363,7 +367,7 @@ async fn one_gets_everything_two_share_evenly_and_who_leaves_hands_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() {
+async fn a_partition_that_is_not_released_is_reassigned_only_after_the_timeout() {
     let (_, kafka) = shared_pair().await;
     let mut fleet = Fleet::new(kafka, "stuck", Duration::from_secs(30));
     fleet.slowness = Duration::from_secs(3600);
@@ -371,7 +375,7 @@ async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() 
     fleet.want(pieces(8, 4));
     let stuck = fleet.start("stuck", None);
     fleet.settled("one has all", &[&stuck], || Ok(())).await;
-    // Nothing is to be given up before there is another.
+    // Nothing is revoked until a second member joins.
     let begin = Instant::now();
     let other = fleet.start("other", None);
     eventually!(
@@ -398,7 +402,7 @@ async fn what_is_not_given_up_in_time_goes_all_the_same_and_is_nobodys_before() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
+async fn a_frozen_members_lease_expires_before_its_partitions_are_reassigned() {
     let lent = proxied_pair().await;
     let kafka = lent.destination;
     let mut fleet = Fleet::new(kafka, "frozen", Duration::from_secs(15));
@@ -452,8 +456,8 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
         assert!(taken > ran_out);
         assert!(!lease.may_decide());
         kafka.proxy().set_mode_of_all(Mode::Pass);
-        // It comes back as one that missed something: it drops what is another's at once, and then
-        // gets its share.
+        // The member has missed a rebalance. It immediately drops the partitions that the other one
+        // now owns, and then gets its share again.
         let took = fleet
             .settled("two share again", &both, || {
                 let open = lease.may_decide();
@@ -466,7 +470,7 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
+async fn a_duplicate_member_id_fences_the_first_process_with_a_clear_error() {
     let (_, kafka) = shared_pair().await;
     let mut fleet = Fleet::new(kafka, "twice", Duration::from_secs(6));
     fleet.want(pieces(4, 2));
@@ -489,7 +493,7 @@ async fn of_two_processes_with_one_id_the_first_ends_with_words_that_name_it() {
             .ok_or_else(|| format!("{:?}", second.now()))
     })
     .await;
-    // A session that no broker allows is said, not tried for ever.
+    // A session timeout that no broker allows is reported, not retried forever.
     let mut hopeless = Fleet::new(kafka, "hopeless", Duration::from_secs(7200));
     let mut member = hopeless.start("patient", None);
     let error = member
@@ -510,7 +514,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn tens_of_thousands_of_partitions_go_through_one_group() {
+    async fn one_group_assigns_tens_of_thousands_of_partitions() {
         let per_topic = scaled(20, 100);
         let all: usize = 500 * usize::try_from(per_topic).unwrap();
         let shared = shared().await;
@@ -571,7 +575,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn those_beside_brokers_get_what_these_lead_follow_a_move_and_kafkas_tool_shows_it() {
+    async fn members_get_the_partitions_their_broker_leads_and_kafkas_group_tool_shows_it() {
         let shared = shared().await;
         let _turn = shared.turn.read().await;
         let kafka = &shared.kafka;
@@ -661,7 +665,7 @@ mod long {
         }
     }
 
-    /// Looks again and again whether these may decide; how often they could not.
+    /// Polls these members until one has no valid lease. Returns how many had none.
     async fn watch_rights(handles: Vec<GroupHandle>) -> usize {
         let mut without = 0;
         let end = Instant::now() + Duration::from_secs(3600);
@@ -676,7 +680,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_dead_one_is_replaced_after_its_session_and_a_restarted_one_never_misses_its_work() {
+    async fn a_dead_member_is_replaced_after_its_session_and_a_restarted_one_keeps_its_work() {
         let shared = shared().await;
         let _turn = shared.turn.read().await;
         let mut fleet = Fleet::new(&shared.kafka, "restart", Duration::from_secs(15));
@@ -766,7 +770,7 @@ mod long {
             assert_eq!(fleet.losses(), [], "nobody lost anything");
         }
 
-        // A leader that was restarted still follows the work.
+        // A restarted group leader still reassigns when the work changes.
         fleet.want(pieces(15, 6));
         let all: Vec<_> = sidecars.values().collect();
         fleet.settled("more work", &all, || Ok(())).await;
@@ -786,7 +790,8 @@ mod long {
             had.len(),
             fleet.session
         );
-        // From its last heartbeat, which was at most a third of the session before its death.
+        // The session counts from its last heartbeat, at most a third of a session before its
+        // death.
         assert!(
             took > fleet.session * 2 / 3 - Duration::from_millis(200),
             "{took:?}"
@@ -817,7 +822,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_group_outlives_its_coordinator() {
+    async fn the_group_survives_the_loss_of_its_coordinator() {
         let shared = shared().await;
         let _turn = shared.turn.write().await;
         let kafka = &shared.kafka;
@@ -873,7 +878,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn nobody_ever_has_what_another_has_whoever_comes_goes_dies_and_comes_back() {
+    async fn no_partition_has_two_owners_under_random_joins_leaves_and_kills() {
         let shared = shared().await;
         let _turn = shared.turn.read().await;
         let seed: u64 = std::env::var("TRUEMIRROR_TEST_SEED")

@@ -1,6 +1,7 @@
-//! A storm: three brokers, three sidecars beside them, three mirrors, kills, freezes, elections and
-//! cut connections under load; afterwards every record is equal and the state topic tells one
-//! story. Must not share its clusters.
+//! Injects random faults under load: kills, freezes, leader elections and dropped connections, with
+//! three brokers, three truemirror processes (*sidecars*) and three mirrors. Afterwards all records
+//! must be equal, and the state topic must show that each state had one writer at a time. The test
+//! needs its clusters to itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +48,8 @@ fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], i
     Daemon::start(&beside(&text, id))
 }
 
-/// How many partitions a sidecar has, in all of its mirrors, and in how many it mirrors.
+/// Returns how many partitions a sidecar owns across all mirrors, and how many of them are
+/// MIRRORING.
 fn share(status: &Value) -> (usize, usize) {
     let mirrors = status["mirrors"].as_array().unwrap();
     let partitions = mirrors
@@ -79,12 +81,12 @@ async fn calm(sidecars: &mut [Daemon], all: usize) -> Duration {
     since.elapsed()
 }
 
-/// For `tests/run full`: the storm needs five nodes.
+/// For `tests/run full`: the test needs five nodes.
 mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn kills_freezes_and_elections_leave_every_record_equal_and_one_story() {
+    async fn random_kills_freezes_and_elections_keep_records_and_state_consistent() {
         let source = KafkaCluster::start(ClusterOptions::new("source").proxied()).await;
         let lent = three_destinations().await;
         let destination = lent.destination;

@@ -1,5 +1,5 @@
-//! The configuration of a running daemon changes: what is the same goes on untouched, what is wrong
-//! changes nothing. Must not restart the daemon.
+//! Tests reloading the configuration file of a running daemon. Unchanged mirrors must keep running
+//! undisturbed, and an invalid file must change nothing.
 
 use std::fs;
 
@@ -19,7 +19,7 @@ fn second_mirror(source: &KafkaCluster, topic: &str) -> String {
     another_mirror("second", &source.bootstrap(), &[topic])
 }
 
-/// Exchanges the file as an editor does, at once.
+/// Replaces the configuration file atomically, as an editor does.
 fn write(daemon: &Daemon, text: &str) {
     let file = daemon.config_file();
     let beside = file.with_extension("new");
@@ -36,8 +36,8 @@ fn mirror<'s>(status: &'s Value, name: &str) -> Option<&'s Value> {
     mirrors.iter().find(|mirror| mirror["name"] == name)
 }
 
-/// Waits until a mirror, and no other, has these topics, all of their partitions MIRRORING; `None`
-/// until it is gone.
+/// Waits until the mirror has exactly these topics, with all partitions MIRRORING. With `None`,
+/// waits until the mirror is gone.
 async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
     let what = format!("{name} has {topics:?}");
     daemon
@@ -57,7 +57,7 @@ async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
         .await;
 }
 
-/// How often partitions of mirror "test" have begun to look at their logs. Resumes after a lost
+/// Returns how often partitions of the mirror "test" have been started. Resumes after a lost
 /// connection do not count.
 async fn begun(daemon: &mut Daemon) -> f64 {
     let labels = [("mirror", "test"), ("cause", "started")];
@@ -65,7 +65,7 @@ async fn begun(daemon: &mut Daemon) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mirrors_come_change_and_go_while_the_others_work_on() {
+async fn a_reload_adds_changes_and_removes_a_mirror_without_disturbing_the_others() {
     let (source, destination) = shared_pair().await;
     let [kept, added, wider] =
         ["kept", "added", "wider"].map(|name| unique(&format!("reload-{name}")));
@@ -82,7 +82,7 @@ async fn mirrors_come_change_and_go_while_the_others_work_on() {
     let started = daemon.metric(at, &[]).await;
     assert!(started > 1_700_000_000.0, "{started}");
 
-    // One more, at SIGHUP.
+    // Add a mirror, and send SIGHUP.
     let two = first.clone() + &second_mirror(source, &added);
     write(&daemon, &two);
     hang_up(&daemon);
@@ -93,7 +93,7 @@ async fn mirrors_come_change_and_go_while_the_others_work_on() {
     assert!(daemon.metric(at, &[]).await >= started);
     arrives(source, destination, &[&added]).await;
 
-    // It gets other topics, as soon as the file has changed.
+    // Change its topics. The new file is picked up without a signal.
     write(
         &daemon,
         &(first.clone() + &second_mirror(source, &format!("{added}|{wider}"))),
@@ -102,7 +102,7 @@ async fn mirrors_come_change_and_go_while_the_others_work_on() {
     produce(source, &added, 0, &records(2, 20)).await;
     arrives(source, destination, &[&added, &wider]).await;
 
-    // It goes, and what it copied stays. Its series go with it.
+    // Remove it. Its copies stay, and its metrics disappear.
     write(&daemon, &first);
     hang_up(&daemon);
     wait_has(&mut daemon, "second", None).await;
@@ -113,20 +113,20 @@ async fn mirrors_come_change_and_go_while_the_others_work_on() {
     let text = daemon.metrics().await.unwrap();
     assert!(!text.contains("mirror=\"second\""), "{text}");
 
-    // It comes back, and goes on where it was.
+    // Add it again. It resumes where it left off.
     write(&daemon, &two);
     hang_up(&daemon);
     wait_has(&mut daemon, "second", Some(&[&added])).await;
     arrives(source, destination, &[&added]).await;
 
-    // The first never noticed: it looked at its log once, at the start.
+    // The first mirror was never disturbed: its partition was started only once.
     assert_eq!(begun(&mut daemon).await, 1.0);
     assert_eq!(daemon.warnings(), Vec::<String>::new());
     end(&mut daemon).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is_named() {
+async fn an_invalid_config_is_not_reloaded_and_settings_that_need_a_restart_are_logged() {
     let (source, destination) = shared_pair().await;
     let topic = unique("reload-bad");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -157,7 +157,8 @@ async fn a_configuration_with_faults_changes_nothing_and_what_needs_a_restart_is
     produce(source, &topic, 0, &records(1, 20)).await;
     arrives(source, destination, &[&topic]).await;
 
-    // A mirror of the destination to itself under another name ends alone.
+    // A mirror from the destination to itself, under another host name, fails without affecting the
+    // other.
     let itself = fill_in(
         &second_mirror(destination, &topic),
         "127.0.0.1",
@@ -205,7 +206,7 @@ async fn wait_retention(cluster: &KafkaCluster, topic: &str, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
+async fn a_topic_excluded_by_a_reload_is_stopped_and_becomes_writable() {
     const PARTITIONS: i32 = 4;
     let (source, destination) = shared_pair().await;
     let [kept, left] = ["kept", "left"].map(|name| unique(&format!("exclude-{name}")));
@@ -246,7 +247,8 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
     let said = [one.log_lines_with(&said), other.log_lines_with(&said)].concat();
     assert_eq!(said.len(), 1, "{said:#?}");
 
-    // It is an ordinary topic of the destination: what is written to either side stays there.
+    // It is now an ordinary topic on the destination, and writes to either cluster are not
+    // mirrored.
     produce(destination, &left, 0, &records(5, 1)).await;
     let ends = end_of(destination, &left).await;
     for topic in topics {
@@ -262,7 +264,7 @@ async fn a_topic_that_is_excluded_later_is_stopped_and_belongs_to_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_stops_it() {
+async fn a_topic_excluded_while_the_daemon_was_down_stays_read_only_until_stopped() {
     let (source, destination) = shared_pair().await;
     let [kept, left] = ["kept", "left"].map(|name| unique(&format!("lost-{name}")));
     for topic in [&kept, &left] {
@@ -295,7 +297,7 @@ async fn a_topic_that_the_file_lost_while_nobody_ran_is_left_until_an_operator_s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sidecars_whose_files_differ_for_a_while_see_it_and_lose_nothing() {
+async fn processes_with_temporarily_different_configs_report_it_and_lose_no_record() {
     let (source, destination) = shared_pair().await;
     let [topic, later] = ["both", "later"].map(|name| unique(&format!("reload-{name}")));
     for topic in [&topic, &later] {
@@ -345,7 +347,7 @@ async fn sidecars_whose_files_differ_for_a_while_see_it_and_lose_nothing() {
     }
     arrives(source, destination, &[&topic, &later]).await;
 
-    // And back: what nobody mirrors any more is given up by both, without a wait.
+    // Remove the mirror again. Both processes release its partitions without a timeout.
     let forced = |daemon: &Daemon| daemon.log_lines_with(&["were not released in time"]).len();
     let before = [forced(&one), forced(&other)];
     for (daemon, name) in [(&one, "one"), (&other, "other")] {

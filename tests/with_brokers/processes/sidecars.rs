@@ -1,6 +1,6 @@
-//! Several sidecars share the work of one destination: they take over from each other, answer for
-//! each other, and one that was frozen does no harm. Must not share its machine: it measures how
-//! soon records flow again.
+//! Tests several truemirror processes (*sidecars*) that share the partitions of one destination.
+//! They take over from each other, any of them accepts commands, and one that was frozen does no
+//! harm when it resumes. The tests measure recovery times, so they run one at a time.
 
 use std::time::Duration;
 
@@ -33,13 +33,13 @@ fn load(source: &KafkaCluster, topic: &str) -> Load {
     Load::start(&source.bootstrap(), 1_200, &partitions)
 }
 
-/// How many partitions a sidecar has, and in which of them it mirrors.
+/// Returns how many partitions a sidecar owns, and how many of them are MIRRORING.
 async fn shares(daemon: &mut Daemon) -> Result<(usize, usize), String> {
     let status = daemon.status().await?;
     Ok((partitions(&status).len(), count(&status, "MIRRORING")))
 }
 
-/// Waits until these sidecars have so many partitions, all of them MIRRORING.
+/// Waits until each sidecar owns the given number of partitions, all of them MIRRORING.
 async fn wait_shared(sidecars: &mut [(&mut Daemon, usize)]) {
     poll_until("the work is shared", async || {
         let mut found = Vec::new();
@@ -58,7 +58,8 @@ async fn wait_shared(sidecars: &mut [(&mut Daemon, usize)]) {
     .await;
 }
 
-/// The states of all partitions, as one sidecar describes them for all.
+/// Returns the states of all partitions, including those of other sidecars, as `describe` shows
+/// them.
 async fn states(daemon: &mut Daemon) -> Vec<String> {
     let shown = described(daemon).await;
     shown
@@ -81,7 +82,7 @@ async fn wait_described(daemon: &mut Daemon, state: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other() {
+async fn two_processes_share_partitions_take_over_from_each_other_and_forward_commands() {
     let (source, destination) = shared_pair().await;
     let topic = unique("shared");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
@@ -105,7 +106,8 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     .await;
     wait_described(&mut one, "MIRRORING").await;
 
-    // One of the two commands was forwarded. Each has its line where the operator has called.
+    // One of the two commands was forwarded. Each is logged by the process that the operator
+    // called.
     for (daemon, name) in [(&one, "command=\"pause\""), (&other, "command=\"resume\"")] {
         daemon.wait_logged(&[name, "truemirror-cli"]).await;
         let lines = daemon.log_lines_with(&["command="]);
@@ -124,7 +126,7 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     one.start_again();
     wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
 
-    // A restart within the session: nothing goes to anybody else.
+    // After a restart within the session timeout, no partition is reassigned.
     let ended = other.terminate().await;
     assert_eq!(ended.code(), Some(0));
     other.start_again();
@@ -144,7 +146,7 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing() {
+async fn a_process_frozen_during_a_stop_appends_nothing_when_it_resumes() {
     let (source, destination) = shared_pair().await;
     let topic = unique("zombie");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
@@ -162,7 +164,7 @@ async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing()
         .await;
     let stopped = all_ends(destination, &topic).await;
     signal(zombie.pid().unwrap(), "CONT");
-    // It has had its chance once it knows that nothing is to be mirrored.
+    // Once it knows that the partitions are stopped, any stale append would already have happened.
     zombie
         .wait_until("the frozen one knows", |status| {
             count(status, "MIRRORING") == 0 && count(status, "STOPPED") == partitions(status).len()
@@ -181,8 +183,7 @@ async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing()
     assert_eq!(all_ends(destination, &topic).await, stopped);
 }
 
-/// Waits until each of them has said once per id that the state topic was deleted, and everybody
-/// has the states again.
+/// Waits until each sidecar has logged every deletion of the state topic once, and is ready again.
 async fn wait_restored(sidecars: &mut [&mut Daemon], deletions: usize) {
     poll_until("the states are written anew", async || {
         for daemon in sidecars.iter_mut() {
@@ -199,7 +200,7 @@ async fn wait_restored(sidecars: &mut [&mut Daemon], deletions: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_what_it_said() {
+async fn a_deleted_or_recreated_state_topic_is_refilled_by_the_running_processes() {
     let (source, destination) = shared_pair().await;
     let topic = unique("stateless");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
@@ -218,7 +219,7 @@ async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_w
     wait_described(&mut one, "MIRRORING").await;
     wait_described(&mut other, "MIRRORING").await;
 
-    // Somebody else makes it anew, so fast that nobody sees that it was gone.
+    // Someone else recreates it so quickly that no sidecar sees it missing.
     done(&mut one, &["pause", "--mirror", "test", "--topics", &topic]).await;
     wait_described(&mut other, "PAUSED").await;
     let paused_at = all_ends(destination, &topic).await;
@@ -254,7 +255,7 @@ async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
+async fn a_second_process_with_the_same_member_id_exits_and_the_first_keeps_running() {
     let (source, destination) = shared_pair().await;
     let topic = unique("twins");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -268,7 +269,7 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
     assert!(!said.is_empty(), "{:#?}", second.log());
     produce(source, &topic, 0, &records(1, 10)).await;
     arrives(source, destination, &[&topic]).await;
-    // Its place is free as soon as it does not answer any more.
+    // The member id is free as soon as the first process stops responding.
     first.kill();
     second.start_again();
     wait_mirrored(&mut second, &topic, 0).await;
@@ -298,7 +299,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn an_owner_that_was_frozen_beyond_its_session_doubles_nothing_when_it_goes_on() {
+    async fn a_process_frozen_beyond_its_session_duplicates_no_record_when_it_resumes() {
         let (source, destination) = shared_pair().await;
         let topic = unique("topic");
         source.create_topic(&topic, PARTITIONS, 1, &[]).await;
@@ -319,8 +320,8 @@ mod long {
             let since = Instant::now();
             wait_shared(&mut [(awake, 12)]).await;
             all_flow(destination, &topic).await;
-            // States are written of which the frozen one, that coordinated half of them, knows
-            // nothing.
+            // Write states that the frozen process does not know about, although it coordinated
+            // half of them.
             done(awake, &["pause", "--mirror", "test", "--topics", &topic]).await;
             wait_described(awake, "PAUSED").await;
             done(awake, &["resume", "--mirror", "test", "--topics", &topic]).await;
@@ -351,7 +352,7 @@ mod long {
         let writes = tokio::task::spawn_blocking(move || assert_one_story(&to, &state));
         let writes = writes.await.unwrap();
         eprintln!("{writes} states written, each on top of the one before");
-        // Of each partition in each round: PAUSED and MIRRORING at least.
+        // Each partition was at least PAUSED and MIRRORING in each round.
         assert!(writes >= 2 * 2 * PARTITIONS as usize, "{writes}");
     }
 }

@@ -1,5 +1,6 @@
-//! Reads a state topic with an independent client, and checks that consecutive states have one
-//! writer at a time. Must not start or stop anything.
+//! A helper that reads the state topic (where truemirror stores the state of each partition) with
+//! an independent client, and checks that each state had only one writer at a time. It starts and
+//! stops nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,14 +42,14 @@ fn state_log(bootstrap: &str, topic: &str, partition: i32) -> Vec<(Option<Bytes>
     found
 }
 
-/// State epochs of each key follow one another: nobody has written on top of a state that was not
-/// the last. How many were written. Blocks.
+/// Asserts that the state epochs of each key are consecutive, so that no process has overwritten a
+/// state that it had not seen. Returns the number of states written. Blocks the thread.
 pub(crate) fn assert_one_story(bootstrap: &str, topic: &str) -> usize {
     let mut writes = 0;
     for partition in 0..STATE_PARTITIONS {
         let mut epochs: BTreeMap<StateKey, i32> = BTreeMap::new();
         for (key, value) in state_log(bootstrap, topic, partition) {
-            // Notes have no state epoch.
+            // Notes, the newer kind of record in the state topic, have no state epoch.
             let ShardRecord::State(record) =
                 shard_record::decode(key.as_ref(), value.as_ref()).unwrap()
             else {

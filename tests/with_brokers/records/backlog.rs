@@ -1,5 +1,5 @@
-//! A mirror that is far behind: from a distant source, under a limit of bytes, and beside other
-//! producers.
+//! Tests a mirror with a large backlog: with a high-latency source, under a bandwidth limit, and
+//! while other producers write to the destination.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +17,7 @@ use crate::support::steps::{arrives, end, end_of, produce, reconfigure};
 
 const FETCH: i16 = 1;
 
-/// A topic with so many batches of 10 KB in each partition.
+/// Creates a topic with this many batches of 10 KB in each partition.
 async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> String {
     let topic = unique("backlog");
     source.create_topic(&topic, partitions, 1, &[]).await;
@@ -33,7 +33,7 @@ async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> Strin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost() {
+async fn a_backlog_is_copied_despite_high_latency_and_lost_fetch_responses() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -59,7 +59,7 @@ async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_reload() {
+async fn a_bandwidth_limit_is_reported_starves_no_partition_and_is_lifted_by_a_reload() {
     let (source, destination) = shared_pair().await;
     for table in ["fetch", "append"] {
         // At this limit the backlog takes 500 s.
@@ -82,7 +82,7 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_notices_a_producer_at_the_destination() {
+async fn catching_up_detects_other_producers_on_the_destination_broker() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -103,7 +103,7 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
     });
     arrives(source, destination, &[&behind]).await;
     load.stop().await.assert_nothing_failed();
-    // Without an authorizer, the broker shows the right on all topics.
+    // Without an authorizer, the broker reports the permission for all topics.
     daemon.assert_never_logged("topics that truemirror cannot see");
 }
 
@@ -129,7 +129,7 @@ async fn the_comparison_after_a_restart_reads_little_of_the_source() {
     let fetched = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&fetched);
     let count = Action::ReplaceAnswer(Arc::new(move |_, _, answer| {
-        // The number of empty answers depends on the time.
+        // The number of empty responses depends on timing, so ignore them.
         if answer.len() > 800 {
             counted.fetch_add(answer.len(), Ordering::Relaxed);
         }
@@ -141,7 +141,7 @@ async fn the_comparison_after_a_restart_reads_little_of_the_source() {
         [end = end_of(destination, &topic).await],
         end == 4_000
     );
-    // Kafka's consumer has not read yet. Its answers would count too.
+    // Measure before the checker's consumer reads, because its responses would count too.
     let compared = fetched.load(Ordering::Relaxed) - BACKLOG_BYTES;
     assert!(compared < 400_000, "{compared} bytes");
     arrives(source, destination, &[&topic]).await;

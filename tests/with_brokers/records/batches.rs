@@ -1,6 +1,7 @@
-//! Batches and their records: cut and damaged responses, large records, codecs, odd records,
-//! duplicates after a crash, foreign writers, refused batches and existing copies. Must not break
-//! brokers: they are shared.
+//! Tests how record batches are copied: partial and corrupt Fetch responses, large records, codecs,
+//! unusual records, duplicates after a crash, *foreign writers* (other producers that write to the
+//! copy), batches that the destination rejects, and destination topics that already have records.
+//! The brokers are shared, so no test may break them.
 
 use std::time::{Duration, SystemTime};
 
@@ -62,10 +63,10 @@ fn texts(prefix: &str, count: usize) -> Vec<TestRecord> {
         .collect()
 }
 
-// ---- what an answer holds
+// ---- Contents of a Fetch response
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_was_cut_off_is_fetched_again() {
+async fn a_batch_truncated_by_the_fetch_size_is_fetched_again() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -88,8 +89,8 @@ async fn a_batch_that_was_cut_off_is_fetched_again() {
     );
 }
 
-/// Fetches that failed, but for those whose connection was lost or slow: that is the machine's
-/// doing.
+/// Counts failed fetches, except those with a lost or slow connection, which a busy machine can
+/// cause.
 pub(crate) async fn refused_fetches(daemon: &mut Daemon) -> f64 {
     let errors = "truemirror_fetch_errors_total";
     let mut refused = daemon.metric_sum(errors, &[]).await;
@@ -100,7 +101,7 @@ pub(crate) async fn refused_fetches(daemon: &mut Daemon) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_was_cut_off_on_the_way_is_fetched_again() {
+async fn a_partial_trailing_batch_in_a_fetch_response_is_fetched_again() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -155,7 +156,7 @@ async fn a_record_larger_than_the_fetch_size_arrives_without_a_busy_loop() {
     let fetches = "truemirror_fetch_requests_total";
     let begin = Instant::now();
     let before = daemon.metric_sum(fetches, &[]).await;
-    // All that come after it find nothing, and take half a second each.
+    // All later fetches are empty, and take half a second each.
     assert!(
         before < 20.0 + 5.0 * since.elapsed().as_secs_f64(),
         "{before} fetches for a record that comes whole"
@@ -167,7 +168,7 @@ async fn a_record_larger_than_the_fetch_size_arrives_without_a_busy_loop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_batches_of_an_answer_are_read() {
+async fn all_batches_of_a_fetch_response_are_mirrored() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -192,7 +193,8 @@ async fn all_batches_of_an_answer_are_read() {
         }
     })
     .await;
-    // Not one for each batch; what cannot be appended for a second is given back and fetched again.
+    // Far fewer than one fetch per batch. Batches that cannot be appended within a second are
+    // dropped and fetched again.
     assert!(fetches < 50.0, "{fetches} fetches");
     arrives(source, destination, &[&topic]).await;
     let copied = assert_copied_batches(source, destination, &topic, 0).await;
@@ -200,12 +202,12 @@ async fn all_batches_of_an_answer_are_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn timestamps_of_one_batch_may_lie_half_a_century_apart() {
+async fn timestamps_in_one_batch_may_be_half_a_century_apart() {
     raw_fixtures_arrive("topic", &["F08_ts_delta_over_i32"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn headers_keep_order_and_repetitions() {
+async fn headers_keep_order_and_duplicates() {
     let topic = raw_fixtures_arrive("topic", &["F06_dup_headers"]).await;
     let (_, destination) = shared_pair().await;
     let found = batches(destination, &topic, 0).await;
@@ -219,7 +221,7 @@ async fn headers_keep_order_and_repetitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn null_stays_null_and_empty_stays_empty() {
+async fn null_and_empty_header_values_are_preserved() {
     raw_fixtures_arrive("topic", &["F07_null_vs_empty_header"]).await;
 }
 
@@ -239,7 +241,7 @@ async fn framings_of_gzip_and_snappy_are_kept() {
     assert_eq!(codecs, [1, 2]);
 }
 
-/// Writes fixtures to a topic as they are, and sees that the destination holds the same bytes.
+/// Produces the fixtures unchanged, and checks that the destination has the same bytes.
 async fn raw_fixtures_arrive(name: &str, fixtures: &[&str]) -> String {
     let (source, destination) = shared_pair().await;
     let topic = unique(name);
@@ -312,10 +314,10 @@ async fn every_codec_of_java_and_librdkafka_is_kept() {
     }
 }
 
-// ---- damage
+// ---- Corruption
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole() {
+async fn a_corrupt_batch_is_counted_and_refetched_but_never_appended() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -355,7 +357,7 @@ async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn impossible_counts_fail_one_partition_for_a_moment_and_reserve_no_memory() {
+async fn malformed_batches_fail_one_partition_briefly_and_allocate_no_large_buffers() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -403,8 +405,8 @@ async fn impossible_counts_fail_one_partition_for_a_moment_and_reserve_no_memory
     assert!(grown < 50 << 20, "{grown} bytes more memory");
 }
 
-/// By the daemon itself, or by the destination's broker: a whole batch's records are its to look
-/// into.
+/// Counts the faults found by the daemon or by the destination broker. The records in an unmodified
+/// batch are validated only by the broker.
 async fn noticed_faults(daemon: &mut Daemon) -> f64 {
     daemon.metric_sum("truemirror_failures_total", &[]).await
         + daemon
@@ -413,7 +415,7 @@ async fn noticed_faults(daemon: &mut Daemon) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_between_append_and_acknowledgement_every_offset_is_there_once() {
+async fn a_kill_between_append_and_acknowledgement_causes_no_duplicates() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -452,10 +454,10 @@ async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
         .await;
 }
 
-// ---- foreign writers
+// ---- Foreign writers
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_record_while_copying_stops_its_partition_and_no_other() {
+async fn a_foreign_write_during_mirroring_fails_only_its_partition() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -478,7 +480,7 @@ async fn a_foreign_record_while_copying_stops_its_partition_and_no_other() {
             now > before + 200
         );
     };
-    // Batches in flight land behind the foreign record, which may take a while. The daemon sends no
+    // Batches in flight land after the foreign record, which may take a while. The daemon sends no
     // batch after that.
     let mut end_when_failed = at;
     loop {
@@ -503,7 +505,7 @@ async fn a_foreign_record_while_copying_stops_its_partition_and_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_record_while_idle_is_noticed_at_the_next_append() {
+async fn a_foreign_write_to_an_idle_partition_is_detected_at_the_next_append() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic-idle");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -557,7 +559,7 @@ async fn a_foreign_record_while_truemirror_is_down_fails_its_partition_at_the_re
         .last()
         .unwrap()
         .producer_id;
-    // The source goes on in partition 0, so that both logs have offset 10; in partition 1 the
+    // In partition 0 the source grows too, so that both logs have offset 10. In partition 1 the
     // destination is ahead.
     produce(source, &topic, 0, &texts("more", 5)).await;
     produce(source, &topic, 2, &texts("more", 5)).await;
@@ -571,10 +573,10 @@ async fn a_foreign_record_while_truemirror_is_down_fails_its_partition_at_the_re
     assert_eq!(end(destination, &topic, 2).await, 15);
 }
 
-// ---- refusals
+// ---- Batches that the destination rejects
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_size_limit_comes_over_before_the_records() {
+async fn max_message_bytes_is_synced_before_the_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source
@@ -589,7 +591,7 @@ async fn the_size_limit_comes_over_before_the_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise_it() {
+async fn max_message_bytes_lowered_on_the_destination_is_restored_automatically() {
     let (source, destination) = shared_pair().await;
     let big = unique("topic-big");
     let good = unique("topic-good");
@@ -608,7 +610,7 @@ async fn a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise_it(
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&big, &good]).await;
     wait_mirrored(&mut daemon, &big, 0).await;
-    // The records may have been faster than what was set.
+    // The records may have arrived before the lower limit took effect.
     poll_until("it is held again", async || {
         let said = daemon.log_lines_with(&[
             "topic config overrides applied",
@@ -626,8 +628,8 @@ async fn a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise_it(
     assert!(partition(&status, &big, 0).is_some_and(|one| one["permanent"] == false));
 }
 
-/// Sets the limit that brokers have by default, and does not wait until it is shown: it may be held
-/// again before that.
+/// Sets `max.message.bytes` to the broker default. Does not wait until that is visible, because
+/// truemirror may revert it first.
 async fn lower_limit(cluster: &KafkaCluster, topic: &str) {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str("max.message.bytes"))
@@ -649,8 +651,8 @@ async fn a_record_without_key_fails_its_partition_while_the_destination_compacts
     for topic in [&keyless, &good] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
-    // Configs are looked at once, at the beginning: later, what is changed here would be held
-    // again.
+    // Read the configs only once, at startup. Otherwise truemirror would revert the change made
+    // below.
     let text = config(
         &source.bootstrap(),
         &destination.bootstrap(),
@@ -713,7 +715,7 @@ async fn records_without_keys_from_before_compaction_stop_their_partition_and_no
     let code = [("code", "INVALID_RECORD")];
     let made = daemon.metric_sum(refusals, &code).await;
     assert!((1.0..=4.0).contains(&made), "{made} attempts");
-    // The neighbours go on, in the same topic too.
+    // Other partitions keep mirroring, even in the same topic.
     produce(source, &topic, 1, &texts("more", 5)).await;
     produce(source, &good, 0, &texts("good", 5)).await;
     arrives(source, destination, &[&good]).await;
@@ -734,7 +736,7 @@ async fn records_without_keys_from_before_compaction_stop_their_partition_and_no
     arrives(source, destination, &[&topic, &good]).await;
     assert_eq!(end(destination, &topic, 0).await, 6);
     wait_mirrored(&mut daemon, &topic, 0).await;
-    // Also for a process that has not seen how it was held.
+    // The change also survives a restart, although the new process did not apply the overrides.
     restart(&mut daemon).await;
     produce(source, &topic, 0, &texts("more", 5)).await;
     arrives(source, destination, &[&topic]).await;
@@ -743,7 +745,7 @@ async fn records_without_keys_from_before_compaction_stop_their_partition_and_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn times_in_the_future_arrive_as_they_are() {
+async fn future_timestamps_are_mirrored_unchanged() {
     const LIMIT: &str = "message.timestamp.after.max.ms";
     const TEN_DAYS: i64 = 10 * 24 * 3_600_000;
     let (source, destination) = shared_pair().await;
@@ -760,14 +762,14 @@ async fn times_in_the_future_arrive_as_they_are() {
     };
     let mut times = vec![now, now + TEN_DAYS, now];
     let three: Vec<_> = times.iter().copied().map(at).collect();
-    // The destination refuses the second record from an ordinary producer.
+    // The destination rejects the second record from an ordinary producer.
     let producer = Producer::new(&destination.bootstrap(), &ProducerOptions::default()).await;
     let refused = producer.try_produce(&ordinary, 0, &three[1..2]).await;
     assert!(refused[0].is_err(), "{refused:?}");
     produce(source, &topic, 0, &three).await;
     let mut daemon = start(source, destination, &[&topic], "");
     wait_mirrored(&mut daemon, &topic, 0).await;
-    // And one that is mirrored as it comes, later still.
+    // Also mirror a live record that is even further in the future.
     times.push(now + 2 * TEN_DAYS);
     produce(source, &topic, 0, &[at(now + 2 * TEN_DAYS)]).await;
     arrives(source, destination, &[&topic]).await;
@@ -784,7 +786,7 @@ async fn times_in_the_future_arrive_as_they_are() {
     assert!(is_in(&status, &topic, 0, "MIRRORING"));
 }
 
-// ---- destinations that hold something already
+// ---- Destination topics that already have records
 
 /// Records with times of their own, so that they can be written twice.
 fn dated(seed: u64, count: usize) -> Vec<TestRecord> {
@@ -796,15 +798,14 @@ fn dated(seed: u64, count: usize) -> Vec<TestRecord> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_continued() {
+async fn a_destination_topic_with_the_same_records_in_other_batches_is_continued() {
     let (source, destination) = shared_pair().await;
     let topic = unique("adopted");
     for cluster in [source, destination] {
         cluster.create_topic(&topic, 1, 1, &[]).await;
     }
     let all = dated(7, 500);
-    // Idempotent: batches of the others would stand in another order if the leader refused the
-    // first one.
+    // Without idempotence, the batches would be reordered if the leader rejected the first one.
     let as_one = ProducerOptions::default().codec("lz4").idempotent();
     let in_sevens = ProducerOptions::default()
         .codec("zstd")
@@ -814,7 +815,7 @@ async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_con
         .await
         .produce(&topic, 0, &all)
         .await;
-    // The prefix ends inside no batch of the source: the next test does that.
+    // The existing copy ends at a batch boundary of the source.
     Producer::new(&destination.bootstrap(), &in_sevens)
         .await
         .produce(&topic, 0, &all)
@@ -827,7 +828,7 @@ async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_con
     let mut daemon = start(source, destination, &[&topic], "");
     arrives(source, destination, &[&topic]).await;
     assert_eq!(end(destination, &topic, 0).await, 550);
-    // Once more: what was adopted stays adopted.
+    // The adopted topic is also accepted after a restart.
     daemon.terminate().await;
     produce(source, &topic, 0, &texts("later", 5)).await;
     daemon.start_again();
@@ -836,7 +837,7 @@ async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_con
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_with_other_records_is_refused_and_left_untouched() {
+async fn a_destination_topic_with_different_records_fails_and_is_left_untouched() {
     let (source, destination) = shared_pair().await;
     let ahead = unique("topic-ahead");
     let differs = unique("topic-differs");
@@ -879,7 +880,7 @@ async fn a_destination_with_other_records_is_refused_and_left_untouched() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_with_an_open_transaction_is_refused() {
+async fn a_destination_topic_with_an_open_transaction_is_rejected() {
     let (source, destination) = shared_pair().await;
     let topic = unique("undecided");
     for cluster in [source, destination] {

@@ -1,5 +1,5 @@
-//! Two active clusters that mirror each other with prefixes: no command takes a copy for an
-//! original.
+//! Tests an active-active setup, in which two clusters mirror each other with topic prefixes. No
+//! command may mistake a copy for an original and mirror it back.
 
 use crate::eventually;
 use crate::support::checker::read_all;

@@ -1,5 +1,6 @@
-//! Reads a mirrored partition with ordinary clients: Java's console consumer, a librdkafka
-//! consumer, the tool that shows the lag of groups. Must not read with the daemon's code.
+//! Reads a mirrored partition with ordinary clients: Java's console consumer, librdkafka and the
+//! consumer group tool. The copy has *fillers*, placeholder records at the offsets of aborted or
+//! deleted records, which the clients must never see. None of them uses truemirror's code.
 
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ async fn hard_topic(source: &KafkaCluster, topic: &str) {
             producer.abort().await;
         }
     }
-    // The last marker follows the answer to the abort.
+    // The last marker is written after the response to the abort.
     eventually!(
         "the last marker",
         [end = ends(&source.direct_bootstrap(), topic, "read_committed").await[&0].1],
@@ -129,7 +130,7 @@ fn first_from(consumer: &BaseConsumer, topic: &str, offset: i64) -> Option<(i64,
                 return Some((message.offset(), value));
             }
             Some(Err(KafkaError::PartitionEOF(_))) => return None,
-            // A connection that has to be made again; the deadline bounds it.
+            // A transient connection error. The deadline limits the retries.
             other => assert!(Instant::now() < end, "offset {offset}: {other:?}"),
         }
     }
@@ -148,7 +149,7 @@ fn offset_for_time(consumer: &BaseConsumer, topic: &str, time: i64) -> Option<i6
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_librdkafka_consumer_seeks_to_filled_offsets_and_asks_for_times() {
+async fn a_librdkafka_consumer_can_seek_to_filled_offsets_and_look_up_timestamps() {
     let (source, destination) = shared_pair().await;
     let topic = unique("seeks");
     hard_topic(source, &topic).await;
@@ -173,8 +174,8 @@ async fn a_librdkafka_consumer_seeks_to_filled_offsets_and_asks_for_times() {
                 );
             }
         }
-        // Fillers have the time at which they were written: an answer may be earlier than at the
-        // source, never later.
+        // Fillers have the time at which they were written, so a lookup may return an earlier
+        // offset than on the source, but never a later one.
         for minute in 0..61 {
             let time = 1_700_000_000_000 + minute * 60_000;
             let wanted = offset_for_time(&from, &name, time).unwrap_or(end);

@@ -1,5 +1,5 @@
-//! The whole path on real Kafka: records produced before and during mirroring are found equal at
-//! equal offsets. Must not break brokers: they are shared.
+//! End-to-end tests of mirroring: records produced before and during mirroring must arrive
+//! unchanged at the same offsets. The brokers are shared, so no test may break them.
 
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
@@ -11,7 +11,7 @@ use crate::support::segments::assert_copied_batches;
 use crate::support::status::scaled;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_codecs_and_odd_records_before_and_during_mirroring() {
+async fn all_codecs_and_unusual_records_are_mirrored_from_backlog_and_live() {
     let (source, destination) = shared_pair().await;
     let topics: Vec<String> = (0..3).map(|n| unique(&format!("copy{n}"))).collect();
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
@@ -66,7 +66,7 @@ async fn all_codecs_and_odd_records_before_and_during_mirroring() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_million_records_before_and_during_mirroring() {
+async fn a_million_records_are_mirrored_from_backlog_and_live() {
     let (source, destination) = shared_pair().await;
     let topics: Vec<String> = (0..3).map(|n| unique(&format!("million{n}"))).collect();
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
@@ -117,7 +117,7 @@ async fn a_million_records_before_and_during_mirroring() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_source_is_no_config_fault_but_the_same_cluster_on_both_sides_is() {
+async fn an_unreachable_source_is_not_a_config_error_but_identical_clusters_are() {
     let (source, destination) = shared_pair().await;
     let nobody = format!("127.0.0.1:{}", crate::support::process::free_port());
     let topic = unique("nobody");
@@ -139,7 +139,7 @@ async fn a_dead_source_is_no_config_fault_but_the_same_cluster_on_both_sides_is(
     )
     .await;
     assert_eq!(daemon.terminate().await.code(), Some(0));
-    // The same cluster on both sides is one: nothing is created.
+    // The same cluster on both sides is a configuration error, and nothing is created.
     let mut daemon = Daemon::start(&config(
         &source.bootstrap(),
         &source.direct_bootstrap(),

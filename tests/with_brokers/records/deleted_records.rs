@@ -1,5 +1,5 @@
-//! Records that somebody else removes from a copy that is being mirrored. Must not restart
-//! anything.
+//! Tests that truemirror notices, without a restart, when someone else deletes records from a
+//! destination topic that is being mirrored.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
@@ -8,7 +8,7 @@ use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, produce, trim};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_others_remove_from_a_copy_are_missed_while_it_is_idle() {
+async fn records_deleted_from_an_idle_destination_topic_are_detected() {
     let (source, destination) = shared_pair().await;
     for policy in ["fail", "recreate"] {
         let topic = unique("removed");

@@ -1,6 +1,7 @@
-//! Sources whose logs were replaced: restored from a copy, cut by an unclean election, answered
-//! wrongly. It is found before a wrong record is appended. Also what no copier should trip over:
-//! leaders that move without data, forgotten producers, old formats, bombs.
+//! Tests sources whose log has changed underneath the mirror: restored from a backup, truncated by
+//! an unclean election, or misreported in a Fetch response. truemirror must detect this before it
+//! appends a wrong record. Also tests other hazards: leader changes without new records, expired
+//! producer ids, old message formats and compression bombs.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -85,10 +86,10 @@ fn copy(from: &Path, to: &Path) {
     assert!(done.success());
 }
 
-// ---- logs that were replaced
+// ---- Logs that were replaced
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for() {
+async fn mirroring_waits_while_the_source_log_start_is_below_the_destinations() {
     let (source, destination) = shared_pair().await;
     let topic = unique("again");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -96,7 +97,7 @@ async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for(
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     daemon.kill();
-    // As a leader of the source would have it that has not heard yet of the removal.
+    // Simulate a source leader that has not yet learned that these records were deleted.
     trim(destination, &topic, 10).await;
     daemon.start_again();
     daemon
@@ -112,7 +113,7 @@ async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_record_is_named_although_batches_of_a_killed_process_land_behind_it() {
+async fn a_foreign_write_is_identified_even_if_late_batches_land_after_it() {
     let (source, destination) = shared_pair().await;
     // (late batches, records in each batch, new records at the source)
     let cases = [(1, 1, 1), (5, 1_100, 6_000)];
@@ -155,10 +156,10 @@ async fn a_foreign_record_is_named_although_batches_of_a_killed_process_land_beh
     }
 }
 
-// ---- answers
+// ---- Fetch responses
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_start_beyond_the_records_of_its_answer_trims_nothing() {
+async fn a_bogus_log_start_offset_in_a_fetch_response_deletes_nothing() {
     let lent = pair().await;
     let topic = unique("topic");
     lent.source.create_topic(&topic, 1, 1, &[]).await;
@@ -183,7 +184,7 @@ async fn a_log_start_beyond_the_records_of_its_answer_trims_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_epoch_is_told_while_idle() {
+async fn idle_fetches_carry_the_last_fetched_epoch() {
     let lent = pair().await;
     let topic = unique("topic");
     lent.source.create_topic(&topic, 1, 1, &[]).await;
@@ -206,7 +207,7 @@ async fn the_last_epoch_is_told_while_idle() {
     lent.source
         .proxy()
         .add(Rule::on(FETCH, Action::AnswerItself(Arc::new(watch))));
-    // A session tells what has changed only: all of it is told by the first request of a new one.
+    // An incremental fetch lists only changes, so force a new session with a full request.
     lent.source.proxy().cut_connections(None);
     poll_until("a request that names the partition", async || {
         let found = seen
@@ -222,7 +223,7 @@ async fn the_last_epoch_is_told_while_idle() {
     })
     .await;
     let all = seen.lock().unwrap().clone();
-    // The comparison of logs reads without it.
+    // The log comparison fetches earlier offsets without an epoch.
     assert!(
         all.iter()
             .filter(|(offset, _)| *offset == 10)
@@ -281,7 +282,7 @@ async fn a_message_set_of_an_old_format_stops_its_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bomb_is_copied_as_it_is_and_not_inflated_where_it_would_have_to_be() {
+async fn a_compression_bomb_is_copied_as_is_or_fails_instead_of_being_decompressed() {
     let (source, destination) = shared_pair().await;
     let (topic, stamped) = (unique("topic"), unique("topic-stamped"));
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -322,10 +323,10 @@ async fn a_bomb_is_copied_as_it_is_and_not_inflated_where_it_would_have_to_be() 
     assert!(resident < 200 << 20, "{resident} bytes");
 }
 
-// ---- a destination that forgets
+// ---- A destination that expires producers and segments
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_that_forgets_producers_gets_every_record_once() {
+async fn an_expired_producer_id_on_the_destination_causes_no_duplicates() {
     let lent = pair().await;
     let topic = unique("topic");
     lent.source.create_topic(&topic, 1, 1, &[]).await;
@@ -337,7 +338,7 @@ async fn a_destination_that_forgets_producers_gets_every_record_once() {
     producer.produce(&topic, 0, &records(1, 5)).await;
     let mut daemon = start(lent.source, lent.destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
-    // Until the broker has forgotten us.
+    // Wait until the broker has expired truemirror's producer id.
     let leader = lent.destination.internal_address(1);
     poll_until("the producer is forgotten", async || {
         let known = known_producers(leader, &topic).await?;
@@ -360,7 +361,7 @@ async fn a_destination_that_forgets_producers_gets_every_record_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept() {
+async fn old_records_survive_the_destinations_retention_and_the_log_start_is_kept() {
     let lent = pair().await;
     let old = unique("topic");
     let late = unique("topic-late");
@@ -383,8 +384,8 @@ async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept
     for topic in [&old, &late] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
-    // The broker has looked for what it may delete: it says so in its log when it deletes, and
-    // nothing else tells.
+    // Give the broker time for several retention checks. A check that deletes nothing cannot be
+    // observed.
     let scans = Duration::from_secs(4);
     tokio::time::sleep(scans).await;
     arrives(lent.source, lent.destination, &[&old, &late]).await;
@@ -395,7 +396,7 @@ async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() {
+async fn missing_offsets_at_the_log_end_are_filled_only_once_a_later_batch_arrives() {
     let lent = pair().await;
     let topic = unique("trailing");
     lent.source.create_topic(&topic, 1, 1, &[]).await;
@@ -413,7 +414,8 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
                 continue;
             };
             while (10_i64..15).any(|at| records.starts_with(&at.to_be_bytes())) {
-                // The length of a batch stands behind its base offset, and counts from there on.
+                // A batch's length follows its base offset, and counts the bytes after the length
+                // field.
                 let length = i32::from_be_bytes(records[8..12].try_into().unwrap());
                 records.advance((12 + length as usize).min(records.len()));
             }
@@ -436,7 +438,7 @@ async fn a_hole_at_the_end_of_the_log_is_filled_once_a_batch_stands_behind_it() 
         .await;
     };
     produce(lent.source, &topic, 0, &records(2, 5)).await;
-    // An empty answer does not prove that an offset has no record.
+    // An empty response does not prove that an offset has no record.
     daemon
         .wait_until("the missing batch is reported", |status| {
             reason(status, &topic, 0).contains("returns no batch at offset 10")
@@ -455,7 +457,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_source_that_was_restored_and_has_grown_again_is_found_where_it_differs() {
+    async fn a_source_restored_from_a_backup_is_detected_at_the_first_differing_offset() {
         let lent = proxied_pair().await;
         let source = lent.source;
         let destination = lent.destination;
@@ -465,7 +467,7 @@ mod long {
         let mut daemon = start(source, destination, &[&topic]);
         wait_mirrored(&mut daemon, &topic, 0).await;
         source.stop(1).await;
-        // The log of the topic alone: the cluster's own metadata goes on.
+        // Back up only the topic's log. The cluster metadata is not rolled back.
         let log = source.broker_log_dir(1).join(format!("{topic}-0"));
         let kept = source.directory().join("kept");
         copy(&log, &kept);
@@ -482,7 +484,7 @@ mod long {
         produce(source, &topic, 0, &records(3, 15)).await;
         wait_failed(&mut daemon, &topic, 0, &["offset 90"]).await;
         assert_eq!(content(destination, &topic).await, before);
-        // And by one that has just begun.
+        // A restarted process detects it too.
         daemon.kill();
         daemon.start_again();
         wait_failed(&mut daemon, &topic, 0, &["offset 90"]).await;
@@ -490,7 +492,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn leaders_move_without_data_and_an_unclean_one_replaces_records() {
+    async fn clean_leader_changes_are_harmless_but_an_unclean_election_fails_the_partition() {
         let lent = three_sources().await;
         let source = lent.source;
         let destination = lent.destination;
@@ -509,7 +511,7 @@ mod long {
         for topic in [&moved, &topic] {
             wait_mirrored(&mut daemon, topic, 0).await;
         }
-        // Four times, and then there is something to copy.
+        // Move the leader four times without new records, and then produce.
         for _ in 0..4 {
             let leader = source.leader_of(&moved, 0).await;
             source.move_leader(&moved, 0, leader % 3 + 1).await;
@@ -517,7 +519,7 @@ mod long {
         produce(source, &moved, 0, &records(2, 5)).await;
         arrives(source, destination, &[&moved]).await;
         wait_in(&mut daemon, &moved, 0, "MIRRORING").await;
-        // The follower misses ten records that are mirrored, and leads.
+        // The follower misses ten records that are mirrored, and then becomes the leader.
         let leader = source.leader_of(&topic, 0).await;
         let replicas = source.partitions(&topic).await.unwrap()[&0]
             .replicas

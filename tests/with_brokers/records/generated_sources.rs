@@ -1,9 +1,10 @@
-//! Sources that a generator makes out of a seed: batches, transactions, holes, trims and odd
-//! records in any order, of which half is there before the daemon starts and half comes while it
-//! runs and is killed. Must not know how the mirror works, nor break brokers: they are shared.
+//! Mirrors randomly generated source topics: batches, transactions, compaction, deleted records and
+//! unusual records in any order. Half is written before the daemon starts, and half while it runs
+//! and is killed. Consumers of the copy must see exactly the committed records. The brokers are
+//! shared, so no test may break them.
 //!
-//! A seed gives what is written, and in which order; what the daemon is doing meanwhile is up to
-//! the machine. So a seed that failed once may need a few runs to fail again.
+//! A seed determines what is written and in which order, but not the daemon's timing. A seed that
+//! failed once may therefore need a few runs to fail again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
@@ -29,19 +30,19 @@ use crate::support::status::{is_in, partition, partitions, reason, scaled};
 use crate::support::steps::trim;
 use crate::support::{HANG, poll_until};
 
-/// Seeds that failed before; run in addition, always.
+/// Seeds that have failed before. They always run, in addition to the random ones.
 const ONCE_FAILED: &[u64] = &[];
 
 /// Topics that one daemon mirrors at the same time.
 const GROUP: usize = 10;
 
-/// As long as transactions may be open, whatever the machine does.
+/// Long enough that no transaction times out, even on a busy machine.
 const TRANSACTION_TIMEOUT_MS: &str = "600000";
 
 const YEAR_MS: i64 = 365 * 86_400_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_source_is_mirrored_as_its_consumers_see_it() {
+async fn random_sources_are_mirrored_exactly_as_read_committed_consumers_see_them() {
     let first = std::env::var("TRUEMIRROR_SEED")
         .ok()
         .and_then(|seed| seed.parse().ok())
@@ -60,7 +61,7 @@ async fn run(seeds: &[u64]) {
     let plans: Vec<Plan> = seeds.iter().map(|seed| Plan::new(*seed)).collect();
     let _told = Told(&plans);
     let (source, destination) = shared_pair().await;
-    // Not those of the first plan.
+    // Invert the seed, so that these random numbers differ from those of the first plan.
     let mut dice = Dice::new(!seeds[0]);
     let mut topics = Vec::new();
     for plan in &plans {
@@ -75,7 +76,7 @@ async fn run(seeds: &[u64]) {
     let from = source.bootstrap();
     let to = destination.bootstrap();
     let mut daemon = Daemon::start(&verified(&config(&from, &to, &names, &settings(&mut dice))));
-    // Else what comes finds it behind.
+    // Half of the time, let the daemon catch up first. Otherwise the next records find it lagging.
     if dice.chance(50) {
         arrived(&mut daemon, source, destination, &names).await;
         compare(source, destination, &topics).await;
@@ -113,7 +114,7 @@ async fn run(seeds: &[u64]) {
     let listed = compare(source, destination, &topics).await;
     let mut compared = 0;
     for topic in &topics {
-        // That what only the destination has was committed is compared above.
+        // `compare` has already checked that records that only the destination has were committed.
         let missed = daemon.log_lines_with(&["some may have been missed", &topic.name]);
         let options = CheckOptions {
             compacted: topic.plan.kind == Kind::Compacted,
@@ -150,8 +151,8 @@ async fn run(seeds: &[u64]) {
     );
 }
 
-/// Compares what consumers see with what was committed; of the source as well, or a fault of the
-/// list would be taken for one of the mirror. Returns how many records there are.
+/// Compares what consumers see with the list of committed records. It checks the source too, so
+/// that an error in the list is not blamed on the mirror. Returns the number of records.
 async fn compare(source: &KafkaCluster, destination: &KafkaCluster, topics: &[Topic<'_>]) -> usize {
     let mut records = 0;
     for topic in topics {
@@ -175,8 +176,8 @@ async fn compare(source: &KafkaCluster, destination: &KafkaCluster, topics: &[To
     records / 3
 }
 
-/// In which order the steps of all topics come, by the places of the topics. Of each topic as many
-/// as `share` says.
+/// Interleaves the steps of all topics randomly, as a list of topic indexes. `share` says how many
+/// steps of each topic to take.
 fn order(dice: &mut Dice, plans: &[Plan], share: impl Fn(usize) -> usize) -> Vec<usize> {
     let mut left: Vec<usize> = plans.iter().map(|plan| share(plan.steps.len())).collect();
     let mut order = Vec::new();
@@ -200,8 +201,8 @@ fn settings(dice: &mut Dice) -> String {
     )
 }
 
-/// Kills the daemon after a random while or as soon as it has appended something, and once more
-/// after that now and then.
+/// Kills and restarts the daemon after a random delay, or as soon as it has appended something.
+/// Sometimes it does so twice.
 async fn kill_in_between(
     daemon: &mut Daemon,
     destination: &KafkaCluster,
@@ -222,7 +223,7 @@ async fn kill_in_between(
     }
 }
 
-/// How long the log of partition 0 is at the first broker; 0 where there is none.
+/// Returns the size of partition 0's log on the first broker, or 0 if there is none.
 fn log_bytes(cluster: &KafkaCluster, topic: &str) -> u64 {
     let directory = cluster.broker_log_dir(1).join(format!("{topic}-0"));
     let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -262,7 +263,7 @@ async fn arrived(
     assert!(reasons.is_empty(), "FAILED:\n  {}", reasons.join("\n  "));
     let from = source.direct_bootstrap();
     let to = destination.direct_bootstrap();
-    // A marker follows the answer to a commit: until then its records are not seen.
+    // The marker is written after the response to a commit. Until then the records are not visible.
     for topic in topics {
         eventually!(
             "all is decided",
@@ -278,7 +279,7 @@ async fn arrived(
 
 // ---- plans
 
-/// xorshift64*: small, seeded, and the same everywhere and for ever.
+/// xorshift64*: a small seeded generator whose output is the same on every platform and version.
 #[derive(Debug)]
 struct Dice(u64);
 
@@ -341,8 +342,8 @@ enum What {
     Clean,
 }
 
-/// One step; what it draws comes from a seed of its own, so that no step depends on how long
-/// another took.
+/// One step of a plan. It has its own seed, so that it does not depend on the timing of other
+/// steps.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     what: What,
@@ -351,7 +352,7 @@ struct Step {
     seed: u64,
 }
 
-/// All that a seed says.
+/// Everything that a seed determines about a topic.
 #[derive(Debug)]
 struct Plan {
     seed: u64,
@@ -433,7 +434,7 @@ impl Plan {
     }
 }
 
-/// Says on a failure how to repeat it.
+/// Prints how to reproduce the run if the test fails.
 struct Told<'a>(&'a [Plan]);
 
 impl Drop for Told<'_> {
@@ -589,7 +590,7 @@ impl<'p> Topic<'p> {
         }
     }
 
-    /// Removes what lies below a random offset that is decided.
+    /// Deletes the records below a random offset, at most up to the last stable offset.
     async fn trim(&mut self, source: &KafkaCluster, dice: &mut Dice) {
         let (start, stable) = self.stable_part(source).await;
         let width = stable - start;
@@ -597,7 +598,7 @@ impl<'p> Topic<'p> {
         self.trim_within(source, start..start + width, dice).await;
     }
 
-    /// Removes what lies below a random offset of these, one record at least.
+    /// Deletes the records below a random offset in this range, and at least one record.
     async fn trim_within(&mut self, source: &KafkaCluster, range: Range<i64>, dice: &mut Dice) {
         let width = range.end - range.start;
         if width > 0 {
@@ -607,7 +608,7 @@ impl<'p> Topic<'p> {
         }
     }
 
-    /// Where the source's log starts, and up to where it is decided.
+    /// Returns the source's log start offset and last stable offset.
     async fn stable_part(&self, source: &KafkaCluster) -> (i64, i64) {
         ends(&source.direct_bootstrap(), &self.name, "read_committed").await[&0]
     }
@@ -681,13 +682,13 @@ impl<'p> Topic<'p> {
         all
     }
 
-    /// Writes records that nothing takes back.
+    /// Writes records outside of a transaction.
     async fn write(&mut self, producer: &Producer, records: Vec<TestRecord>) {
         let written = self.send(producer, records).await;
         self.committed.extend(written);
     }
 
-    /// Writes records, and says at which offsets they lie.
+    /// Writes records, and returns them with their offsets.
     async fn send(
         &mut self,
         producer: &Producer,
@@ -729,7 +730,7 @@ impl<'p> Topic<'p> {
         Producer::new(&source.direct_bootstrap(), &options).await
     }
 
-    /// Where a consumer sees something else than was committed, in words.
+    /// Describes the first difference between what a consumer saw and what was committed.
     fn difference(&self, start: i64, seen: &[(i64, TestRecord)]) -> Option<String> {
         let mut last: HashMap<_, i64> = HashMap::new();
         if self.plan.kind == Kind::Compacted {
@@ -851,7 +852,7 @@ async fn read(
             match consumer.poll(Duration::from_millis(200)) {
                 Some(Ok(message)) => seen.push((message.offset(), record_of(&message))),
                 Some(Err(KafkaError::PartitionEOF(_))) => return seen,
-                // A broker that is away for a moment; the deadline bounds it.
+                // The broker is briefly unavailable. The deadline limits the retries.
                 Some(Err(_)) | None => {}
             }
         }

@@ -1,6 +1,7 @@
-//! Kills while offsets are being filled: of truemirror in the middle of a wide hole, and of
-//! destination leaders under a transactional load. Fillers have no sequence that would refuse one
-//! too many; in the end there must not be one. Must not say how soon that is.
+//! Kills truemirror or destination leaders while truemirror writes *fillers*, the placeholder
+//! records that occupy offsets without a visible record on the source (*holes*). These fillers are
+//! control records without sequence numbers, so the broker would not reject a duplicate. Even so,
+//! the copy must never end up with an extra one. The tests set no time limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,12 +38,12 @@ async fn transactional(cluster: &KafkaCluster) -> Producer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
+async fn kills_while_filling_a_large_aborted_range_write_no_extra_filler() {
     let (source, destination) = crate::support::kafka::shared_pair().await;
     let topic = unique("hole");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
-    // Wide enough that a look or two that come late do not find it filled.
+    // Wide enough that the hole is not already filled if a poll or two are late.
     let width = scaled(120_000, 1_200_000);
     let aborted: Vec<_> = std::iter::repeat_n(TestRecord::new("k", "v"), width).collect();
     let producer = transactional(source).await;
@@ -120,7 +121,8 @@ mod long {
         .await
     }
 
-    /// The copy must go on at another broker. Then the killed broker comes back.
+    /// Kills the leader, waits until mirroring continues on another broker, and restarts the killed
+    /// one.
     async fn kill_leader(destination: &KafkaCluster, topic: &str) {
         let leader = destination.leader_of(topic, 0).await;
         destination.kill(leader);
@@ -139,7 +141,8 @@ mod long {
         destination.wait_in_sync(topic).await;
     }
 
-    /// Kills the process, and ends when the next one has overlapped for a random moment.
+    /// Restarts the process, and returns at a random moment after its appends begin to *overlap*,
+    /// which means that they wait only for the leader.
     async fn restart_into_overlap(daemon: &mut Daemon, dice: &mut StdRng) {
         let count = |daemon: &Daemon| daemon.log_lines_with(&["appends overlap"]).len();
         daemon.kill();
@@ -156,7 +159,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn ten_leaders_and_ten_processes_are_killed_during_an_overlap() {
+    async fn killing_leaders_and_processes_during_pipelined_transactions_keeps_logs_equal() {
         let (source, _) = shared_pair().await;
         // Each fetch of a follower waits for its whole time, as if the follower were distant.
         let options = ClusterOptions::three_brokers("overlap")
@@ -190,7 +193,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn destination_leaders_killed_under_transactions() {
+    async fn killing_destination_leaders_under_transactional_load_keeps_the_logs_equal() {
         let lent = three_destinations().await;
         let source = lent.source;
         let destination = lent.destination;

@@ -1,4 +1,5 @@
-//! The copy of records: batches, transactions, holes, gaps and backlogs.
+//! Tests the mirroring of records: batches, transactions, compacted or expired offsets, and
+//! backlogs.
 
 mod backlog;
 pub(crate) mod batches;

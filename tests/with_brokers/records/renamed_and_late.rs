@@ -1,4 +1,5 @@
-//! Copies with a prefix, and copies that begin late.
+//! Tests `mirror.topics.prefix`, which renames the copies, and `mirror.topics.start`, with which a
+//! copy begins at a later offset than the source's log start (a *late start*).
 
 use crate::eventually;
 use crate::security::acls::{all, create, guarded_pair, read};
@@ -34,7 +35,7 @@ async fn lines(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
+async fn records_offsets_and_acls_use_the_topic_prefix_and_it_cannot_be_changed() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -89,7 +90,7 @@ async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
+async fn a_late_start_warns_about_skipping_groups_and_failback_keeps_older_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("late");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -130,7 +131,7 @@ async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_copy_begins_at_the_beginning_until_the_file_has_another_start() {
+async fn a_recreated_copy_reuses_its_start_offset_until_the_start_setting_changes() {
     let (source, destination) = shared_pair().await;
     let topic = unique("late-again");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -163,7 +164,7 @@ async fn a_new_copy_begins_at_the_beginning_until_the_file_has_another_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_start_leaves_out_no_later_topic_and_no_record_behind_a_wrong_clock() {
+async fn a_late_start_skips_no_new_topic_and_no_record_after_a_wrong_timestamp() {
     let (source, destination) = shared_pair().await;
     let stem = unique("late-whole");
     let [idle, masked, later] = ["idle", "masked", "later"].map(|name| format!("{stem}-{name}"));

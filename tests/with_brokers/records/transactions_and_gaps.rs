@@ -1,6 +1,10 @@
-//! Sources with more than plain records, on real Kafka: transactions, holes, logs that begin above
-//! 0, broker timestamps. Any consumer of the destination sees the same records as a read_committed
-//! consumer of the source. Must not break brokers: they are shared.
+//! Tests sources with transactions, compaction, log start offsets above 0 and LogAppendTime. Every
+//! consumer of the destination must see the same records as a read_committed consumer of the
+//! source.
+//!
+//! Offsets without a visible record (*holes*) and records that expired before they were mirrored
+//! (*gaps*) are occupied with placeholder records, the *fillers*. The brokers are shared, so no
+//! test may break them.
 
 use std::time::Duration;
 
@@ -36,7 +40,7 @@ pub(crate) const CLEANED_AT_ONCE: [(&str, &str); 4] = [
     ("min.compaction.lag.ms", "0"),
 ];
 
-/// Never cleaned, although by key.
+/// A compacted topic that the cleaner never processes.
 const NEVER_CLEANED: [(&str, &str); 2] = [
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "1"),
@@ -73,7 +77,8 @@ async fn transaction(
     ends_with_marker(cluster, topic, offsets[offsets.len() - 1] + 1).await;
 }
 
-/// Waits until the log ends with a marker at this offset: it follows the answer to the commit.
+/// Waits until the log ends with a marker at this offset. The marker is written after the response
+/// to the commit.
 async fn ends_with_marker(cluster: &KafkaCluster, topic: &str, offset: i64) {
     eventually!(
         "the marker",
@@ -133,7 +138,7 @@ pub(crate) async fn cleaned(
 // ---- transactions
 
 #[tokio::test(flavor = "multi_thread")]
-async fn committed_and_aborted_transactions_and_plain_records() {
+async fn committed_aborted_and_plain_records_are_mirrored_at_the_same_offsets() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -143,7 +148,7 @@ async fn committed_and_aborted_transactions_and_plain_records() {
     produce(source, &topic, 0, &records(3, 5)).await;
     let mut daemon = start(source, destination, &[&topic]);
     arrives(source, destination, &[&topic]).await;
-    // And while it runs, over a restart.
+    // Repeat while the mirror runs, and across a restart.
     transaction(source, &producer, &topic, &records(4, 5), false).await;
     transaction(source, &producer, &topic, &records(5, 5), true).await;
     arrives(source, destination, &[&topic]).await;
@@ -154,7 +159,7 @@ async fn committed_and_aborted_transactions_and_plain_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_ends_with_a_marker_is_caught_up() {
+async fn a_log_that_ends_with_a_transaction_marker_reaches_zero_lag() {
     let (source, destination) = shared_pair().await;
     let topics = [unique("topic"), unique("topic")];
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
@@ -180,7 +185,7 @@ async fn a_log_that_ends_with_a_marker_is_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn interleaved_producers_one_of_which_aborts() {
+async fn of_interleaved_transactions_only_the_committed_records_are_mirrored() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -207,7 +212,7 @@ async fn interleaved_producers_one_of_which_aborts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn small_transactions_are_no_gaps() {
+async fn markers_and_aborted_records_count_as_filled_offsets_not_as_gaps() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -234,7 +239,7 @@ async fn small_transactions_are_no_gaps() {
         daemon.metric_sum("truemirror_failures_total", &[]).await,
         0.0
     );
-    // 50 markers and 10 aborted records. The last answer may be on its way.
+    // 50 markers and 10 aborted records. The last response may still be in flight.
     eventually!(
         "all is counted",
         [
@@ -252,7 +257,7 @@ async fn small_transactions_are_no_gaps() {
 // ---- compaction
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_lost_its_last_record_is_appended_once() {
+async fn a_batch_whose_last_record_was_compacted_away_is_appended_once() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
@@ -279,7 +284,7 @@ async fn a_batch_that_lost_its_last_record_is_appended_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_batch_is_stepped_over() {
+async fn a_batch_emptied_by_compaction_is_skipped() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
@@ -303,7 +308,7 @@ async fn an_empty_batch_is_stepped_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hole_of_twenty_thousand_offsets_is_crossed() {
+async fn mirroring_crosses_twenty_thousand_compacted_offsets() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
@@ -320,7 +325,8 @@ async fn a_hole_of_twenty_thousand_offsets_is_crossed() {
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
-    // The destination cleans at its own times, and is compared anew.
+    // The destination compacts on its own schedule, and the logs are compared again after a
+    // restart.
     restart(&mut daemon).await;
     produce(source, &topic, 0, &keyed("abc")).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
@@ -328,7 +334,7 @@ async fn a_hole_of_twenty_thousand_offsets_is_crossed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_that_cleans_as_well_is_gone_on_with() {
+async fn mirroring_continues_while_the_destination_compacts_too() {
     let (source, destination) = shared_pair().await;
     let topic = unique("cleaned");
     source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
@@ -355,7 +361,7 @@ async fn a_destination_that_cleans_as_well_is_gone_on_with() {
 // ---- logs that begin above 0
 
 #[tokio::test(flavor = "multi_thread")]
-async fn empty_logs_that_end_above_0_and_logs_that_begin_there() {
+async fn logs_that_start_above_0_are_mirrored_even_if_they_are_empty() {
     let (source, destination) = shared_pair().await;
     let empty = unique("topic");
     let begins = unique("begins");
@@ -384,7 +390,7 @@ async fn empty_logs_that_end_above_0_and_logs_that_begin_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compacted_log_that_begins_above_0() {
+async fn a_compacted_log_that_starts_above_0_is_mirrored() {
     let (source, destination) = shared_pair().await;
     let topic = unique("compacted-begins");
     let configs = [("cleanup.policy", "compact,delete")];
@@ -397,7 +403,7 @@ async fn a_compacted_log_that_begins_above_0() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_start_is_followed_without_traffic_and_over_a_restart() {
+async fn the_log_start_offset_is_synced_without_traffic_and_across_a_restart() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -422,7 +428,7 @@ async fn the_log_start_is_followed_without_traffic_and_over_a_restart() {
     daemon.start_again();
     starts_at(60).await;
     arrives(source, destination, &[&topic]).await;
-    // All of it: the destination is empty, and ends where it did.
+    // Delete all records. The destination becomes empty, and keeps its end offset.
     trim(source, &topic, 100).await;
     starts_at(100).await;
     produce(source, &topic, 0, &records(2, 5)).await;
@@ -430,7 +436,7 @@ async fn the_log_start_is_followed_without_traffic_and_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_were_removed_before_they_were_copied_are_said_and_filled() {
+async fn records_deleted_before_they_were_mirrored_are_logged_and_their_offsets_filled() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -459,7 +465,7 @@ async fn records_that_were_removed_before_they_were_copied_are_said_and_filled()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gap_stops_the_partition_where_the_policy_says_so() {
+async fn expired_records_fail_the_partition_if_on_gap_is_fail() {
     let (source, destination) = shared_pair().await;
     let topic = unique("gap-fails");
     let good = unique("gap-good");
@@ -483,7 +489,7 @@ async fn a_gap_stops_the_partition_where_the_policy_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() {
+async fn records_that_expired_in_a_new_partition_before_its_first_copy_are_a_gap() {
     let (source, destination) = shared_pair().await;
     let topic = unique("gap-added");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -530,7 +536,7 @@ async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefix_above_its_limit_is_not_begun_with() {
+async fn a_log_start_offset_above_prefix_limit_fails_before_anything_is_written() {
     let (source, destination) = shared_pair().await;
     let topic = unique("prefix-limit");
     let day = [("retention.ms", "86400000")];
@@ -548,7 +554,8 @@ async fn a_prefix_above_its_limit_is_not_begun_with() {
     )
     .await;
     assert_eq!(end_of(destination, &topic).await, 0);
-    // It was created to be held, and is an ordinary topic once nobody wants it mirrored.
+    // The topic was created with config overrides, and gets the source's configs once it is
+    // stopped.
     let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
@@ -562,10 +569,10 @@ async fn a_prefix_above_its_limit_is_not_begun_with() {
     .await;
 }
 
-// ---- times, cuts
+// ---- Timestamps and partial batches
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_see_the_times_of_the_sources_broker() {
+async fn log_append_time_timestamps_of_the_source_are_preserved() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source
@@ -598,10 +605,10 @@ async fn a_destination_that_ends_inside_a_batch_gets_the_rest_of_it() {
     arrives(source, destination, &[&topic]).await;
 }
 
-// ---- undecided records
+// ---- Records after the last stable offset
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_transaction_is_named_with_what_ends_it() {
+async fn an_open_transaction_is_reported_with_the_command_that_aborts_it() {
     let (source, destination) = shared_pair().await;
     let topic = unique("open");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -617,7 +624,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
     );
     let status = daemon
         .wait_until("the transaction is named", |status| {
-            // When it began is read after who has it, and read again if that could not be.
+            // The start time is read after the producer id, and is retried if that fails.
             let begun = |one: &serde_json::Value| one["open_transaction"]["started_at_ms"].is_i64();
             reason(status, &topic, 0).contains(&command)
                 && partition(status, &topic, 0).is_some_and(begun)
@@ -670,7 +677,7 @@ async fn an_open_transaction_is_named_with_what_ends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
+async fn a_stop_drops_an_open_transaction_and_keeps_the_records_of_other_producers() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -679,15 +686,15 @@ async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
     let aborts = transactional(source).await;
     open.begin().await;
     open.produce(&topic, 0, &keyed("ooooo")).await;
-    // 5 to 104, then decided transactions behind the open one.
+    // Offsets 5 to 104, and then completed transactions after the open one.
     produce(source, &topic, 0, &records(1, 100)).await;
     transaction(source, &commits, &topic, &keyed("cc"), true).await;
     transaction(source, &aborts, &topic, &keyed("aa"), false).await;
     transaction(source, &aborts, &topic, &keyed("c"), true).await;
     let mut daemon = start(source, destination, &[&topic]);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
-    // A stop waits for a second only for where the source's log ends: not for a connection that has
-    // to be made first.
+    // A stop waits only one second for the source's end offsets, so make sure that the connection
+    // already exists.
     daemon
         .wait_until("the source was asked who holds it up", |status| {
             reason(status, &topic, 0).contains("waiting for a transaction")
@@ -724,7 +731,7 @@ async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gap_is_shown_until_an_operator_takes_note() {
+async fn expired_records_are_reported_until_an_operator_acknowledges_them() {
     let (source, destination) = shared_pair().await;
     let topic = unique("noted");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -757,12 +764,12 @@ async fn a_gap_is_shown_until_an_operator_takes_note() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
+async fn lagging_beyond_delete_retention_warns_about_missed_tombstones() {
     let (source, destination) = shared_pair().await;
     let topic = unique("deletions");
     let configs = [
         ("cleanup.policy", "compact"),
-        // The records are years old; a slow machine is not an hour behind.
+        // The records are years old, but even a slow machine does not lag by an hour.
         ("delete.retention.ms", "3600000"),
     ];
     source.create_topic(&topic, 1, 1, &configs).await;
@@ -803,7 +810,7 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
     .await;
     arrives(source, destination, &[&topic]).await;
     crate::support::steps::end(&mut daemon).await;
-    // Where the policy says so, it is not gone on with.
+    // With `on_gap = "fail"`, the partition fails instead.
     let other = unique("deletions-fail");
     source.create_topic(&other, 1, 1, &configs).await;
     produce(source, &other, 0, &[old("a")]).await;
@@ -820,7 +827,7 @@ async fn a_copy_that_was_behind_for_too_long_may_lack_deletions() {
 // ---- our own producer
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_id_whose_epochs_are_used_up_gets_a_successor() {
+async fn a_new_producer_id_is_used_when_the_epochs_are_exhausted() {
     let (source, destination) = shared_pair().await;
     let topic = unique("epochs");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -830,7 +837,8 @@ async fn a_producer_id_whose_epochs_are_used_up_gets_a_successor() {
     crate::support::steps::end(&mut daemon).await;
     let producer = transactional(source).await;
     transaction(source, &producer, &topic, &records(2, 1), false).await;
-    // The first of the two fillers that are due, written as by our producer at the end of its life.
+    // Write the first of the two pending fillers with truemirror's producer id and a nearly
+    // exhausted epoch.
     let partition = TopicPartition::new(&topic, 0);
     let marker = WritableTxnMarker::default()
         .with_producer_id(ProducerId(producer_id("test", &partition, 0).0))

@@ -1,5 +1,6 @@
-//! ACLs: which are copied, and which are deleted again. The clusters of most tests have an
-//! authorizer, for which each client without a login is a super user.
+//! Tests ACL sync: which ACLs are copied to the destination, and which are deleted there again.
+//! Also has the ACL helpers for other tests. Most clusters here have an authorizer, and treat every
+//! unauthenticated client as a superuser.
 
 use std::collections::BTreeSet;
 
@@ -69,8 +70,9 @@ pub(crate) fn read(topic: &str, user: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), user, "*", READ, ALLOW)
 }
 
-/// A pair with authorizers and no rules, for one test at a time. On the destination's clients'
-/// listener the user `mirror` logs in, on the plain one everybody is a super user.
+/// Borrows two clusters with authorizers and no ACLs, for one test at a time. The user `mirror`
+/// authenticates on the destination's client listener. On the plaintext listeners everyone is a
+/// superuser.
 pub(crate) async fn guarded_pair() -> LentPair {
     static KIND: Kind<2> = Kind::new(1);
     let options = |name| {
@@ -185,10 +187,10 @@ pub(crate) async fn wait_rules(cluster: &KafkaCluster, wanted: &[Rule]) {
     );
 }
 
-/// Says each look at rules.
+/// Logs every round of ACL sync.
 const VERBOSE: [(&str, &str); 1] = [("RUST_LOG", "info,truemirror::sync::acls=debug")];
 
-/// Waits until three more rounds have said these words.
+/// Waits until three more sync rounds have logged these words.
 async fn wait_looks(daemon: &Daemon, words: &str) {
     let count = || daemon.log_lines_with(&["DEBUG", words]).len();
     let before = count();
@@ -200,7 +202,7 @@ async fn wait_looks(daemon: &Daemon, words: &str) {
     .await;
 }
 
-/// Nothing about ACLs was worth a warning.
+/// Asserts that no warning or error mentions ACLs.
 fn assert_quiet(daemon: &Daemon) {
     for level in ["WARN", "ERROR"] {
         let lines = daemon.log_lines_with(&[level, "ACL"]);
@@ -208,7 +210,8 @@ fn assert_quiet(daemon: &Daemon) {
     }
 }
 
-/// A mirror of a new topic that copies these rules, once it mirrors.
+/// Starts a mirror of a new topic that syncs the ACLs selected by `include`, and waits until it is
+/// mirroring.
 async fn mirrored(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -230,7 +233,7 @@ async fn mirrored(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
+async fn an_acl_is_removed_only_when_no_mirror_selects_it_any_more() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -298,15 +301,15 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
         .await;
     assert_eq!(removed, 1.0);
 
-    // Both mirrors give up one of these at the same time, and the second mirror has not created the
-    // other.
+    // Both mirrors drop one of these ACLs at the same time. The other ACL is dropped by the second
+    // mirror, which did not create it.
     delete(source, Some(&revoked)).await;
     delete(source, Some(&shared)).await;
     wait_rules(destination, &[only_second]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant() {
+async fn exactly_the_selected_acls_are_copied_unchanged() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -338,15 +341,15 @@ async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant(
     ] {
         assert!(printed.contains(row), "{row} in {printed}");
     }
-    // A broker that shows a new rule late has it created once more.
+    // If a broker shows a new ACL late, it is created a second time.
     let copied = daemon.metric_sum("truemirror_acls_copied_total", &[]);
     assert!(copied.await >= 5.0);
-    // The configuration is read again: what is not meant any more goes.
+    // After a reload, the ACLs that are no longer selected are removed.
     reconfigure(&daemon, |file| {
         file.set_list("mirror.acls.include", &["TOPIC;t"])
     });
     let text = std::fs::read_to_string(daemon.config_file()).unwrap();
-    // Where none is named any more, they are left alone.
+    // With an empty selection, all ACLs are left alone.
     let none = text.set_list("mirror.acls.include", &[]);
     for (text, count) in [(text, more.len()), (none, 0)] {
         let mut removed = planned(&text).await;
@@ -365,12 +368,12 @@ async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destinations_own() {
+async fn synced_acls_are_deleted_with_the_sources_but_the_destinations_own_are_kept() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
     let [one, two, three] = ["one", "two", "three"].map(|topic| read(topic, "u"));
-    // The destination has one already that the source has, too.
+    // The destination already has one of the source's ACLs.
     let both = read("both", "u");
     let own = read("own", "admin");
     create(
@@ -412,7 +415,8 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
         count >= 1.0
     );
     wait_rules(destination, &left).await;
-    // Failed over, the rules are what the clients here live by; and so they are without the mirror.
+    // After a failover the destination's clients depend on these ACLs, so they stay, even if the
+    // mirror is deleted.
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     delete(source, None).await;
@@ -428,7 +432,7 @@ async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destination
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clusters_without_an_authorizer_are_said_once_and_mirrored() {
+async fn a_missing_authorizer_is_logged_once_and_does_not_block_mirroring() {
     let (source, destination) = shared_pair().await;
     let (mut daemon, topic) = mirrored(source, destination, "\"*\"", &VERBOSE).await;
     wait_looks(&daemon, "no authorizer").await;

@@ -1,5 +1,6 @@
-//! Holds `domain::access::authorizer` against a broker, with seeded sets of ACLs. Each set has a
-//! namespace of its own. The ACLs for `*` apply to all sets, so they change from round to round.
+//! Checks that truemirror's model of Kafka's authorizer (`domain::access::authorizer`) makes the
+//! same decisions as a real broker, using random sets of ACLs. Each set has its own namespace. The
+//! ACLs for `*` apply to all sets, so they change from round to round.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -116,7 +117,7 @@ fn in_numbers(rule: &AclRule) -> Rule {
     )
 }
 
-/// A client that logs in as `mirror`, who is no super user.
+/// A client that authenticates as `mirror`, who is not a superuser.
 fn ordinary_client(kafka: &KafkaCluster) -> Cluster {
     let password = secret_file(kafka.directory(), PASSWORD);
     let login = format!(
@@ -195,7 +196,7 @@ async fn assert_equal_decisions(kafka: &KafkaCluster, without_acl: Decision) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_decision_is_that_of_a_broker() {
+async fn the_authorizer_model_agrees_with_a_real_broker() {
     let lent = guarded_pair().await;
     assert_equal_decisions(lent.destination, Decision::Denied).await;
 }
@@ -207,7 +208,7 @@ mod long {
     use crate::support::security::with_sasl;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn each_decision_is_that_of_a_broker_that_allows_everyone_without_an_acl() {
+    async fn the_authorizer_model_agrees_with_a_broker_that_allows_everyone_by_default() {
         let options = with_sasl(kafka::ClusterOptions {
             client_protocol: "SASL_PLAINTEXT".into(),
             ..kafka::ClusterOptions::new("open")

@@ -1,6 +1,6 @@
-//! Clusters that want to know who is there: every protocol and mechanism, secrets that change while
-//! records flow, and set-ups that are wrong. The reader that judges equality uses the brokers'
-//! plain internal listener.
+//! Tests connections to clusters that require authentication: every security protocol and SASL
+//! mechanism, secrets that are rotated during mirroring, and the error messages for wrong settings.
+//! The client that checks the copies uses the brokers' internal plaintext listener.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -48,8 +48,8 @@ pub(crate) async fn cluster(
     KafkaCluster::start(secured(options)).await
 }
 
-/// Two clusters whose clients' listeners have one protocol, shared by the tests that break nothing,
-/// and who signs for them.
+/// Two clusters whose client listeners use the same protocol, and the CA that signs their
+/// certificates. Tests that break nothing share them.
 pub(crate) struct SecurePair {
     pub(crate) authority: Authority,
     pub(crate) source: KafkaCluster,
@@ -69,7 +69,7 @@ pub(crate) async fn wait_for_tls(cluster: &KafkaCluster) {
     assert!(error.to_string().contains("UnknownIssuer"), "{error}");
 }
 
-/// The pair in `place`, started at the first call.
+/// Returns the pair in `place`, starting it on the first call.
 async fn pair(
     place: &'static OnceLock<SecurePair>,
     protocol: &'static str,
@@ -94,7 +94,7 @@ async fn pair(
     .await
 }
 
-/// Both sides over TLS, with certificates of the clients.
+/// Two clusters that use TLS with client certificates.
 pub(crate) async fn tls_pair() -> &'static SecurePair {
     static PAIR: OnceLock<SecurePair> = OnceLock::new();
     pair(&PAIR, "SSL", |options, authority| {
@@ -104,7 +104,7 @@ pub(crate) async fn tls_pair() -> &'static SecurePair {
     .await
 }
 
-/// Both sides with a login over plain connections, but not by PLAIN.
+/// Two clusters that use SASL_PLAINTEXT, with every mechanism except PLAIN.
 pub(crate) async fn login_pair() -> &'static SecurePair {
     static PAIR: OnceLock<SecurePair> = OnceLock::new();
     pair(&PAIR, "SASL_PLAINTEXT", |options, _| {
@@ -116,7 +116,7 @@ pub(crate) async fn login_pair() -> &'static SecurePair {
     .await
 }
 
-/// The configuration of one mirror where both sides have these security keys.
+/// Returns the configuration of one mirror with these security settings on both sides.
 pub(crate) fn secured(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -132,19 +132,19 @@ pub(crate) fn secured(
     ) + &format!("\n[destination.security]\n{keys}\n")
 }
 
-/// The keys of TLS.
+/// Returns the TLS settings.
 pub(crate) fn tls(authority: &Authority) -> String {
     format!("ca_file = {:?}\n", authority.ca_file())
 }
 
-/// The keys of a login with a password.
+/// Returns the settings for password authentication.
 pub(crate) fn password(mechanism: &str, authority: &Authority) -> String {
     let file = secret_file(authority.directory(), PASSWORD);
     format!("sasl_mechanism = \"{mechanism}\"\nusername = \"mirror\"\npassword_file = {file:?}\n")
 }
 
-/// Records of every kind before and during mirroring, and a SIGKILL: all equal, in the batches of
-/// the source.
+/// Produces records of every kind before and during mirroring, kills the daemon once, and checks
+/// that records and batches are equal.
 async fn plain_topics_arrive(source: &KafkaCluster, destination: &KafkaCluster, keys: &str) {
     const PARTITIONS: i32 = 2;
     let topic = unique("secure");
@@ -180,14 +180,14 @@ async fn plain_topics_arrive(source: &KafkaCluster, destination: &KafkaCluster, 
     assert_eq!(status.code(), Some(0), "{:#?}", daemon.log());
 }
 
-/// Nothing was worth a warning, and nothing secret was said.
+/// Asserts that the log has no warning and no password.
 fn assert_quiet(daemon: &Daemon) {
     let lines = [daemon.warnings(), daemon.log_lines_with(&[PASSWORD])].concat();
     assert!(lines.is_empty(), "{lines:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_over_tls_with_certificates_both_ways() {
+async fn mirroring_works_with_mutual_tls_on_both_clusters() {
     let SecurePair {
         authority,
         source,
@@ -204,7 +204,7 @@ async fn both_sides_over_tls_with_certificates_both_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_with_a_login_over_plain_connections() {
+async fn mirroring_works_with_scram_and_oauth_over_sasl_plaintext() {
     let SecurePair {
         authority,
         source,
@@ -233,12 +233,13 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn every_mechanism_over_tls_logs_in_anew_before_its_sessions_end() {
+    async fn every_sasl_mechanism_reauthenticates_before_its_session_expires() {
         let authority = Authority::new("authority");
         let broker = authority.issue("broker", &["127.0.0.1"]);
         let short = |options| {
             with_sasl(with_tls(options, &broker))
-                // Half of it is left for a login, also where a machine stands still for seconds.
+                // Half of this is left for reauthentication, even if the machine stalls for
+                // seconds.
                 .with("listener.name.client.connections.max.reauth.ms", "15000")
         };
         let source = cluster("reauth-source", "SASL_SSL", short).await;
@@ -265,8 +266,8 @@ mod long {
             source.create_topic(&topic, 4, 1, &[]).await;
             let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 4));
             let keys = format!("protocol = \"SASL_SSL\"\n{}{login}", tls(&authority));
-            // A heartbeat that is late by a quarter of the session costs its connection, and it is
-            // not the machine that is tested.
+            // A heartbeat that is late by a quarter of the session closes its connection. A long
+            // session keeps a busy machine from causing that.
             let patient = secured(&source, &destination, &[&topic], &keys)
                 .set("group.session_timeout", "60s");
             let mut daemon = Daemon::start(&patient);
@@ -279,8 +280,8 @@ mod long {
             assert!(ports.len() >= 4, "{ports:?}");
             running.push((topic, load, daemon, ports));
         }
-        // Two sessions long at least: each broker would end a connection that is not logged in
-        // anew.
+        // Wait for at least two SASL sessions. A broker would close any connection that has not
+        // reauthenticated.
         sleep(Duration::from_secs(90)).await;
         let from = source.direct_bootstrap();
         let to = destination.direct_bootstrap();
@@ -298,7 +299,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn certificates_and_passwords_that_are_replaced_are_used_at_the_next_connection() {
+    async fn rotated_certificates_and_passwords_are_used_for_the_next_connection() {
         let authority = Authority::new("authority");
         let broker = authority.issue("broker", &["127.0.0.1"]);
         let source = cluster("rotated-source", "SASL_SSL", |options| {
@@ -340,7 +341,7 @@ mod long {
         };
         let before = expiry(&mut daemon).await;
 
-        // Half of a pair, and a certificate that is cut off: what was there before stays in use.
+        // With a truncated certificate file, the previous certificate stays in use.
         std::fs::write(&certificate, "-----BEGIN CERTIFICATE-----\nMIIB").unwrap();
         source.kill(1);
         source.start_again(1);
@@ -352,7 +353,7 @@ mod long {
             kept.len() == 1
         );
 
-        // A new pair, and a new password.
+        // Install a new certificate and key, and a new password.
         install(&second);
         let changed = format!("{PASSWORD}-changed");
         add_scram_user(&source, "mirror", &changed).await;
@@ -376,7 +377,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_refused_login_is_tried_again_with_pauses_and_at_once_with_another_password() {
+    async fn failed_authentication_backs_off_but_a_new_password_is_tried_immediately() {
         let authority = Authority::new("directory");
         let source = cluster("locked-source", "SASL_PLAINTEXT", with_sasl).await;
         let (_, destination) = shared_pair().await;
@@ -402,7 +403,7 @@ mod long {
             few => Err(format!("{few}")),
         })
         .await;
-        // 2 s or half of it, then twice that, and so on.
+        // The backoff starts at 1 to 2 s, and doubles each time.
         assert!(
             begun.elapsed() > Duration::from_secs(15),
             "{:?}",
@@ -411,8 +412,8 @@ mod long {
         let said = daemon.warnings();
         assert_eq!(said.len(), 1, "{said:#?}");
         std::fs::write(&secret, PASSWORD).unwrap();
-        // With the wrong one it would not be tried again for 16 s at least; a round that looks for
-        // topics comes every 5 s.
+        // With the wrong password, the next attempt would be at least 16 s away. Topics are listed
+        // every 5 s.
         daemon
             .wait_logged(&["INFO", "cluster is reachable again", "side=source"])
             .await;
@@ -425,8 +426,8 @@ mod long {
     }
 }
 
-/// One set-up that is wrong: what is wrong with it, the security keys of the source, and what is
-/// said of it.
+/// One wrong configuration: a description, the source's address and security settings, and the
+/// expected parts of the message.
 struct Wrong {
     what: &'static str,
     source: String,
@@ -435,7 +436,7 @@ struct Wrong {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_to_change() {
+async fn security_errors_name_the_cluster_the_broker_the_cause_and_the_fix() {
     let foreign = Authority::new("somebody else");
     let (plain, _) = shared_pair().await;
     let SecurePair {
@@ -536,7 +537,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
             said: &["nothing-", "cannot be read"],
         },
     ];
-    // The ports' own files are looked at as well.
+    // The TLS and SASL files of truemirror's own listener are checked too.
     let ports = "[listener.tls]\ncert_file = \"/nowhere.crt\"\nkey_file = \"/nowhere.key\"\n\
                  [listener.sasl]\nusers_file = \"/nowhere.toml\"\n";
     let from = plain.bootstrap();
@@ -567,7 +568,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
                 "{what}: {word:?} is not in\n{printed}"
             );
         }
-        // At every level of the log: no secret is in any of it.
+        // Even at trace level, the log must contain no secret.
         let mut daemon = Daemon::start_with(&text, &[("RUST_LOG", "trace")]);
         let line = poll_until(what, async || {
             daemon
@@ -579,7 +580,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
         .await;
         assert!(line.contains("side=source"), "{line}");
         for word in said {
-            // Quotes stand with a backslash in a log.
+            // The log escapes quotes with a backslash.
             let plain = line.replace('\\', "");
             assert!(plain.contains(word), "{what}: {word:?} is not in\n{line}");
         }
@@ -588,7 +589,7 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
     }
 }
 
-/// What `truemirror check` says of a configuration, with its quotes as they are.
+/// Runs `truemirror check` on a configuration, and returns its output with quotes unescaped.
 async fn check(text: &str) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
@@ -597,7 +598,7 @@ async fn check(text: &str) -> (Option<i32>, String) {
     (code, printed.replace("\\\"", "\""))
 }
 
-/// The words of a command against a daemon, with its exit code.
+/// Runs a command against a daemon, and returns its exit code and output.
 async fn command(
     daemon: &mut Daemon,
     arguments: &[&str],
@@ -612,7 +613,7 @@ async fn command(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow() {
+async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() {
     let authority = Authority::new("authority");
     let (source, destination) = shared_pair().await;
     let topic = unique("guarded");
@@ -647,7 +648,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
         );
         config(&from, &to, &[&topic], &listener).set("group.member_id", member)
     };
-    // Whatever is said at any level has no secret in it.
+    // Even at trace level, the log must contain no secret.
     let trace = [("RUST_LOG", "trace")];
     let mut one = Daemon::start_with(&member("one"), &trace);
     let mut other = Daemon::start_with(&member("other"), &trace);
@@ -678,8 +679,8 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     let (code, words) = command(&mut one, &pause, &olga).await;
     assert_eq!(code, Some(1), "{words}");
     assert!(words.contains("needs the role operator"), "{words}");
-    // Wherever it is asked, it is passed on to the sidecar that coordinates the mirror. By its
-    // name: which topics `--all` means to resume depends on how far the pause is.
+    // Either process forwards the command to the one that coordinates the mirror. Name the topic,
+    // because what `--all` resumes depends on how far the pause has progressed.
     for daemon in [&mut one, &mut other] {
         for verb in ["pause", "resume"] {
             let arguments = [verb, "--mirror", "test", "--topics", &topic];
@@ -688,7 +689,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
         }
     }
     wait_mirroring(&mut [&mut one, &mut other], 8).await;
-    // Without a login, and with a wrong password.
+    // Try without credentials, and with a wrong password.
     let bare = operate(&mut one, &["list"]).await;
     assert_eq!(bare.status.code(), Some(1));
     let words = text(&bare.stderr);
@@ -718,7 +719,7 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_password_token_or_key_password_is_said_anywhere() {
+async fn no_output_contains_a_password_a_token_or_a_key_password() {
     let SecurePair {
         authority, source, ..
     } = tls_pair().await;
@@ -756,7 +757,7 @@ async fn no_password_token_or_key_password_is_said_anywhere() {
     let mut daemon = Daemon::start_with(&ours, &environment);
     let mut said = Vec::new();
 
-    // As it works: what operators, Prometheus and readers of the state topic see.
+    // First the normal outputs, which operators, Prometheus and readers of the state topic see.
     let file = |user: &str, secret: &str| {
         let path = directory.join(unique("client.toml"));
         std::fs::write(&path, peer(user, &secret_file(directory, secret))).unwrap();
@@ -794,7 +795,7 @@ async fn no_password_token_or_key_password_is_said_anywhere() {
     }
     assert!(read > 1_000, "{read} bytes of states");
 
-    // As it fails: a wrong password, a key that cannot be read, a file with faults.
+    // Then the errors: a wrong password, an unreadable key, an invalid configuration file.
     let (code, words) = command(&mut daemon, &["list"], &wrong).await;
     assert_eq!(code, Some(1), "{words}");
     said.push(words);
@@ -819,7 +820,7 @@ async fn no_password_token_or_key_password_is_said_anywhere() {
     assert!(leaks.is_empty(), "{leaks:#?}");
 }
 
-/// What `truemirror user` makes of [`PASSWORD`].
+/// Returns the users-file entry that `truemirror user` generates for [`PASSWORD`].
 async fn user_entry(user: &str, role: &str) -> String {
     let mut child = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"))
         .args(["user", user, "--role", role])

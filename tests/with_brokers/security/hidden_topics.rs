@@ -1,4 +1,5 @@
-//! Selected topics that the authorizer of the source hides from truemirror.
+//! Tests selected topics that the source's authorizer hides from truemirror. They must be reported,
+//! and must not be mistaken for absent or deleted topics.
 
 use serde_json::Value;
 
@@ -43,8 +44,8 @@ async fn wait_findings(daemon: &mut Daemon, wanted: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hidden_name_is_an_obstacle_and_a_pattern_with_hidden_names_is_not_checked() {
-    // Only the second cluster of this pair has a login.
+async fn topics_hidden_by_acls_block_a_switch_and_partly_hidden_patterns_are_reported() {
+    // Only the second cluster of this pair requires authentication.
     let lent = guarded_pair().await;
     let (source, destination) = (lent.destination, lent.source);
     let [seen, named, stem] = ["seen", "named", "pattern"].map(unique);
@@ -90,7 +91,8 @@ async fn a_hidden_name_is_an_obstacle_and_a_pattern_with_hidden_names_is_not_che
     create(source, &rights.map(|right| for_mirror(right, ALLOW))).await;
     wait_findings(&mut daemon, &[about("topic-absent", &named)]).await;
 
-    // The copied topic must not pass for deleted, and a denial within the pattern hides names.
+    // The mirrored topic must not be mistaken for a deleted one, and a deny ACL within the pattern
+    // hides names.
     let secret = format!("{stem}-secret");
     let denials = [(TOPIC, seen.as_str(), LITERAL), (TOPIC, &secret, PREFIXED)];
     create(source, &denials.map(|right| for_mirror(right, DENY))).await;

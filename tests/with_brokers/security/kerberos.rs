@@ -1,4 +1,4 @@
-//! Logins with Kerberos, against the KDC of MIT on loopback.
+//! Tests Kerberos authentication (SASL/GSSAPI) against an MIT KDC on the loopback interface.
 
 use std::path::Path;
 use std::process::Child;
@@ -58,7 +58,8 @@ fn login_module(keytab: &Path, principal: &str) -> String {
     )
 }
 
-/// A cluster whose clients log in at the KDC that `start_kdc` has started in `directory`.
+/// Starts a cluster whose clients authenticate with the KDC that `start_kdc` has started in
+/// `directory`.
 pub(super) async fn kerberos_cluster(name: &str, directory: &Path) -> KafkaCluster {
     let settings = directory.join("krb5.conf");
     let module = login_module(&directory.join("kafka"), "kafka/127.0.0.1@TEST");
@@ -186,7 +187,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_files_of_other_clients_log_in_or_the_cause_is_named() {
+    async fn kerberos_files_of_other_clients_work_or_check_reports_the_cause() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let port = process::free_port();
@@ -334,7 +335,7 @@ mod long {
     }
 
     #[tokio::test]
-    async fn a_ticket_is_renewed_without_a_further_login() {
+    async fn a_ticket_is_renewed_without_waiting_for_the_next_connection() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let port = process::free_port();
@@ -360,7 +361,7 @@ mod long {
         })
         .unwrap();
 
-        // The fake broker knows no login, but the ticket comes before it.
+        // The fake broker does not support SASL, but the ticket is obtained before the handshake.
         cluster.refresh(Topics::All).await.unwrap_err();
         drop(broker);
         until_logged(directory, &["ISSUE", "for kafka/127.0.0.1"], 3).await;
@@ -368,7 +369,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_mirror_outlives_three_tickets_and_faults_are_named() {
+    async fn mirroring_survives_ticket_expiry_and_check_reports_kerberos_errors() {
         let directory = tempfile::tempdir().unwrap();
         let port = process::free_port();
         let mut kdc = start_kdc(directory.path(), port);

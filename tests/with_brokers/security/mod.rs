@@ -1,4 +1,4 @@
-//! TLS, logins, permissions and ACLs.
+//! Tests TLS, authentication, permissions, ACL sync and the ACLs that block writes to a standby.
 
 pub(crate) mod acls;
 mod authorizer;

@@ -1,6 +1,6 @@
-//! Everything around the records on clusters that guard themselves: TLS, a login and an authorizer,
-//! to which the mirror is an ordinary user. Whether `check` names each right that is needed, and
-//! whether what is copied is right after whatever happened meanwhile.
+//! Tests truemirror as an ordinary user on clusters with TLS, SASL and an authorizer.
+//! `check --grants` must print every permission that is needed, and topic configs, quotas, consumer
+//! offsets and ACLs must stay in sync through kills and outages.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +37,7 @@ const GROUPS: usize = 5;
 struct Around {
     /// Part of every name.
     id: String,
-    /// The rules that the source has of us.
+    /// The ACLs that this test has created on the source.
     rules: Vec<Rule>,
     round: i64,
 }
@@ -59,7 +59,7 @@ impl Around {
         self.names("topic", TOPICS).collect()
     }
 
-    /// Changes everything: each job has something to set, to remove or to move on.
+    /// Changes everything, so that each sync job has something to set, remove or advance.
     async fn change(&mut self, source: &KafkaCluster) {
         self.round += 1;
         let round = self.round;
@@ -135,9 +135,9 @@ async fn wait_until_content(file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
+async fn the_printed_grants_are_enough_for_mirroring_and_failback() {
     let lent = acls::guarded_pair().await;
-    // Only this cluster has a login.
+    // Only this cluster requires authentication.
     let guarded = lent.destination;
     let open = lent.source;
     let topic = unique("pasted");
@@ -181,8 +181,8 @@ async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
     arrives(guarded, open, &[&topic]).await;
     stop_and_time(&mut forth, &topic, 1).await;
 
-    // Both sides get records of their own, so the way back saves records, and deletes and creates
-    // the topic.
+    // Both clusters get records of their own, so the failback rescues records, and deletes and
+    // recreates the topic.
     produce(guarded, &topic, 0, &records(2, 3)).await;
     produce(open, &topic, 0, &records(3, 5)).await;
     commit(open, &group, &[(&topic, 0, 14)], "").await;
@@ -211,7 +211,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn every_job_has_the_rights_that_check_asks_for_and_is_right_whatever_is_killed_or_frozen()
+    async fn all_sync_jobs_work_with_the_printed_grants_through_kills_and_freezes()
      {
         let _turn = quotas::TURN.lock().await;
         let authority = Authority::new("jobs");
@@ -276,7 +276,7 @@ mod long {
             around.is_there(&destination).await;
         }
 
-        // And the source does not answer for a while, which each of them says.
+        // Then the source is unresponsive for a while, which both sidecars log.
         source.pause(1);
         let frozen = scaled(Duration::from_secs(8), Duration::from_secs(60));
         let resumed = Instant::now() + frozen;

@@ -1,4 +1,5 @@
-//! Mirrors whose TLS and logins come from Kafka's own files: properties files and stores.
+//! Tests mirrors whose TLS settings and credentials come from Kafka's own file formats: client
+//! properties, keystores and truststores.
 
 use std::path::Path;
 
@@ -15,8 +16,8 @@ use crate::support::kafka::unique;
 use crate::support::security::{Identity, PASSWORD};
 use crate::support::steps::wait_mirroring;
 
-/// Mirrors a topic with these keys in the two security tables. Returns the lines about ignored
-/// keys.
+/// Mirrors a topic with these settings in the two security tables. Returns the log lines about
+/// ignored settings.
 async fn mirror(pair: &SecurePair, source: &str, destination: &str) -> Vec<String> {
     let topic = unique("files");
     pair.source.create_topic(&topic, 1, 1, &[]).await;
@@ -33,7 +34,7 @@ async fn mirror(pair: &SecurePair, source: &str, destination: &str) -> Vec<Strin
     daemon.log_lines_with(&["ignores these settings"])
 }
 
-/// The key of a security table for a new properties file.
+/// Writes a properties file, and returns the setting that refers to it.
 fn properties_file(directory: &Path, text: &str) -> String {
     let file = directory.join(unique("properties"));
     std::fs::write(&file, text).unwrap();
@@ -52,7 +53,7 @@ fn pkcs12(identity: &Identity) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stores_and_pem_inside_a_properties_file_connect_to_brokers() {
+async fn tls_works_with_keystores_and_with_pem_inside_a_properties_file() {
     let pair = tls_pair().await;
     let dir = tempfile::tempdir().unwrap();
     let us = pair.authority.issue("truemirror", &[]);
@@ -92,7 +93,7 @@ async fn stores_and_pem_inside_a_properties_file_connect_to_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logins_come_from_properties_files_and_ignored_keys_get_one_line() {
+async fn credentials_come_from_properties_files_and_ignored_settings_are_logged_once() {
     let pair = login_pair().await;
     let dir = tempfile::tempdir().unwrap();
     let mirrormaker = "clusters = a, b\nsecurity.protocol = SASL_PLAINTEXT\na.sasl.mechanism = SCRAM-SHA-512\n\

@@ -1,6 +1,7 @@
-//! Mirrored topics that nobody else may write to (`read_only = "acl"`): who is refused, and that it
-//! ends. The clusters are those of the tests of access rules: truemirror is a super user on their
-//! plain listener, and the user `mirror`, who logs in, is none.
+//! Tests `read_only = "acl"`, with which a deny ACL stops all other clients from writing to a
+//! mirrored topic: who is denied, and that the ACL is removed again. truemirror connects to the
+//! plaintext listener, where it is a superuser. The test's producer authenticates as `mirror`, who
+//! is not.
 
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ pub(super) fn allow(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, ALLOW)
 }
 
-/// The configuration of a mirror of these topics, of one process that looks at rules often.
+/// Returns the configuration of a mirror of these topics that checks ACLs frequently.
 fn configured(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -55,7 +56,7 @@ fn configured(
         .set("mirror.read_only", read_only)
 }
 
-/// A producer that logs in as `mirror`.
+/// A producer that authenticates as `mirror`.
 pub(super) async fn stranger(cluster: &KafkaCluster) -> Producer {
     let login = [
         ("security.protocol", "SASL_PLAINTEXT"),
@@ -70,8 +71,8 @@ pub(super) async fn stranger(cluster: &KafkaCluster) -> Producer {
     Producer::new(&cluster.bootstrap(), &options).await
 }
 
-/// The record is refused for want of a right. librdkafka can keep this error, so a later write
-/// needs a new producer.
+/// Asserts that a write is denied. librdkafka can keep this error, so a later write needs a new
+/// producer.
 pub(super) async fn assert_refused(producer: &Producer, topic: &str) {
     let outcome = producer.try_produce(topic, 0, &records(7, 1)).await;
     let error = outcome[0].as_ref().expect_err("the record was taken");
@@ -98,7 +99,7 @@ async fn is_shown_denied(daemon: &mut Daemon, topic: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
+async fn other_producers_are_denied_until_the_topic_is_stopped() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -107,7 +108,7 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     produce(source, &topic, 0, &records(1, 100)).await;
     let own = allow(&topic);
     create(destination, std::slice::from_ref(&own)).await;
-    // The source is a destination, too, and denies the same.
+    // The source is also a destination, and has the same deny ACL.
     let copied = read(&topic, "u");
     create(source, &[deny(&topic), copied.clone()]).await;
     let extra = "[mirror.acls]\ninclude = [\"*\"]\n";
@@ -174,7 +175,7 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_denied_by_who_would_be_denied_too() {
+async fn no_deny_acl_is_kept_if_it_would_deny_truemirror_itself() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -193,8 +194,8 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
         ),
     ];
     create(destination, &everything).await;
-    // A super user once, and none any more: what was denied is lifted, or the mirror would be
-    // refused.
+    // truemirror starts as a superuser and then loses that status. It must remove the ACL, which
+    // would now deny its own writes.
     let text = configured(source, destination, &[&topic], "acl", "");
     let mut daemon = Daemon::start(&text);
     let denied = [&everything[..], &[deny(&topic)]].concat();
@@ -223,7 +224,8 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
     assert!(!is_shown_denied(&mut daemon, &topic).await);
     let said = daemon.log_lines_with(&["WARN", "not a superuser"]);
     assert_eq!(said.len(), 1, "{said:#?}");
-    // All is allowed: that this is no super user shows only by a DENY, which a check does not put.
+    // With all permissions granted, only a deny ACL would reveal that this is not a superuser, and
+    // `check` creates none.
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("may be a superuser"), "{printed}");
@@ -258,7 +260,7 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_kill_leaves_a_rule_and_an_operators_stays() {
+async fn kills_leave_no_deny_acl_behind_and_an_operators_acl_is_kept() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -299,8 +301,8 @@ async fn no_kill_leaves_a_rule_and_an_operators_stays() {
     }
 }
 
-/// These rules are left now. One by which somebody finds out whether he is a super user may be
-/// there for a moment more.
+/// Asserts that exactly these ACLs are left. The probe ACL with which truemirror tests for
+/// superuser status may linger briefly.
 async fn assert_left(cluster: &KafkaCluster, wanted: &[Rule]) {
     let mut found = all(cluster).await;
     found.retain(|(_, name, ..)| !name.starts_with("truemirror-probe-"));
@@ -321,7 +323,7 @@ fn reconfigure_to_recreate(daemon: &mut Daemon) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_file_lifts_and_denies() {
+async fn a_config_reload_removes_and_recreates_the_deny_acls() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -360,14 +362,14 @@ async fn another_file_lifts_and_denies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
+async fn the_commands_from_plan_and_the_runbook_remove_the_deny_acl() {
     let lent = guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
     // The topic of the runbook.
     let topic = "orders";
     source.create_topic(topic, 1, 1, &[]).await;
-    // Others are left alone by it.
+    // The commands must leave these other ACLs alone.
     let others = [
         allow(topic),
         rule((TOPIC, topic, PREFIXED), "*", "*", WRITE, DENY),
@@ -404,7 +406,7 @@ async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_authorizer_it_is_said_and_mirrored() {
+async fn read_only_without_an_authorizer_is_reported_and_mirroring_continues() {
     let (source, destination) = shared_pair().await;
     let topic = unique("open");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -432,7 +434,7 @@ async fn without_an_authorizer_it_is_said_and_mirrored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_stopped_before_a_crash_is_given_back_without_its_source_or_an_authorizer() {
+async fn configs_of_a_stopped_topic_are_restored_without_a_source_or_an_authorizer() {
     let (_, destination) = shared_pair().await;
     let topic = unique("crashed");
     let held = [("retention.ms", "-1")];
@@ -445,7 +447,7 @@ async fn what_was_stopped_before_a_crash_is_given_back_without_its_source_or_an_
         state_epoch: 5,
         ..PartitionValue::default()
     };
-    // The rule is of a time when there was an authorizer.
+    // The stored state mentions a deny ACL from a time when the cluster had an authorizer.
     let stopped = TopicValue {
         desired: DesiredState::Stopped,
         state_epoch: 3,

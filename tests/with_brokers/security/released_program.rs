@@ -1,4 +1,6 @@
-//! A program that uses only the released paths keeps the keys for which `Config` has no field.
+//! Tests a program that embeds truemirror through its released Rust API. Settings that the public
+//! `Config` has no field for (a topic prefix, Kerberos, a start time) must survive when the program
+//! loads the configuration, changes it and runs the daemon.
 
 mod long {
     use std::path::Path;

@@ -1,5 +1,6 @@
-//! The fence of `fence_standby`, and the ways out of it. At the standby the producer is the user
-//! `mirror`, who is no super user.
+//! Tests `fence_standby`, with which truemirror creates deny ACLs (the *write fence*) that keep
+//! producers off the standby, and how a failover or an operator lifts them. The test's producer is
+//! the user `mirror`, who is not a superuser.
 
 use crate::eventually;
 use crate::failback::pairs::wait_status;
@@ -22,7 +23,8 @@ use crate::support::steps::{arrives, end, end_of, produce, reconfigure, wait_in}
 async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str) -> Daemon {
     active.create_topic(topic, 1, 1, &[]).await;
     produce(active, topic, 0, &records(1, 10)).await;
-    // This right tells truemirror, which is the user ANONYMOUS, from the writers of the topic.
+    // This permission distinguishes truemirror, which is the user ANONYMOUS, from the topic's
+    // producers.
     let cluster = (CLUSTER, "kafka-cluster", LITERAL);
     let own_right = rule(cluster, "ANONYMOUS", "*", ALL, ALLOW);
     create(standby, &[allow(topic), own_right]).await;
@@ -43,14 +45,14 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_source() {
+async fn the_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_source() {
     let lent = guarded_pair().await;
     let active = lent.source;
     let standby = lent.destination;
     let topic = unique("first-standby");
     let mut daemon = fenced_copy(active, standby, &topic).await;
 
-    // The fence of a switch, whose record only the dead source has.
+    // Simulate the fence of an earlier switch, which only the dead source has a record of.
     end(&mut daemon).await;
     create(standby, &[deny(&topic)]).await;
     let nowhere = format!("127.0.0.1:{}", free_port());
@@ -72,7 +74,7 @@ async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
+async fn a_manual_failover_by_the_runbook_lifts_the_fence_and_stops_mirroring() {
     let lent = guarded_pair().await;
     let active = lent.source;
     let standby = lent.destination;

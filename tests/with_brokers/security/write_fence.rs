@@ -1,5 +1,6 @@
-//! The write fence of `switch --fence`, and its hand-over to the way back. At the fenced cluster
-//! truemirror is the user `copier`, and the producer is the user `mirror`. Neither is a super user.
+//! Tests the *write fence* of `switch --fence`, the deny ACL that stops producers on the old
+//! cluster, and its handover to the reverse mirror. On the fenced cluster truemirror is the user
+//! `copier`, and the producer is the user `mirror`. Neither is a superuser.
 
 use std::path::Path;
 
@@ -18,7 +19,7 @@ use crate::support::settings::Settings;
 use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce};
 
-/// The producer has no rights at the standby.
+/// The producer has no permissions on the standby.
 const SWITCH: [&str; 7] = [
     "switch",
     "--mirror",
@@ -29,7 +30,7 @@ const SWITCH: [&str; 7] = [
     "--fence",
 ];
 
-/// Gives `copier` all rights, and lets the producer write to the topic.
+/// Gives `copier` all permissions, and lets the producer write to the topic.
 async fn add_copier(home: &KafkaCluster, topic: &str) {
     add_scram_user(home, "copier", PASSWORD).await;
     let resources = [(TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster")];
@@ -46,7 +47,7 @@ fn copier_login(table: &str, directory: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
+async fn a_producer_is_denied_from_the_switch_until_the_switch_back() {
     let lent = guarded_pair().await;
     let home = lent.destination;
     let standby = lent.source;
@@ -126,7 +127,7 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     assert_eq!(warned.len(), 1, "{warned:#?}");
 }
 
-/// Returns the first mirror, and its way back, which has taken the fence over.
+/// Returns the forward mirror and the reverse mirror, which has taken over the fence.
 async fn switch_as_super_user(
     home: &KafkaCluster,
     standby: &KafkaCluster,
@@ -152,7 +153,7 @@ async fn switch_as_super_user(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_of_a_super_user_keeps_the_fence() {
+async fn a_reverse_mirror_that_runs_as_a_superuser_keeps_the_write_fence() {
     let lent = guarded_pair().await;
     let home = lent.destination;
     let standby = lent.source;
@@ -167,7 +168,7 @@ async fn the_way_back_of_a_super_user_keeps_the_fence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_switch_of_a_pair_warns_of_a_wildcard_writer_unless_a_superuser_keeps_the_fence() {
+async fn a_switch_warns_about_a_wildcard_writer_unless_a_superuser_keeps_the_fence() {
     let lent = guarded_pair().await;
     let home = lent.destination;
     let at_standby = lent.source.direct_bootstrap();
@@ -211,7 +212,7 @@ async fn the_switch_of_a_pair_warns_of_a_wildcard_writer_unless_a_superuser_keep
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
+async fn status_reports_the_external_removal_of_a_standbys_read_only_acl() {
     let lent = guarded_pair().await;
     let active = lent.source;
     let standby = lent.destination;
@@ -241,7 +242,7 @@ async fn the_removal_of_the_read_only_acl_of_a_standby_is_a_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_of_a_super_user_reports_the_removal_of_its_fence() {
+async fn a_reverse_mirror_as_superuser_logs_the_external_removal_of_its_fence() {
     let lent = guarded_pair().await;
     let home = lent.destination;
     let topic = unique("opened-super");

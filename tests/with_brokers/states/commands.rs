@@ -1,5 +1,6 @@
-//! States of mirrored partitions on real Kafka: operators' commands, what survives a restart, and
-//! what stands in the state topic.
+//! Tests the operator commands that change the state of mirrored partitions (`pause`, `resume`,
+//! `stop`, `start`, `recover`, `delete`): their effects, what survives a restart, and what they
+//! store in the state topic. To *stop* a topic is to end its mirroring and make it writable.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ use crate::support::steps::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
+async fn a_paused_topic_stays_paused_across_restarts_until_it_is_resumed() {
     let (source, destination) = shared_pair().await;
     let paused = unique("paused");
     let other = unique("other");
@@ -67,7 +68,7 @@ async fn a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
     )
     .await;
     wait_in(&mut daemon, &paused, 0, "PAUSED").await;
-    // Once more is no fault.
+    // Pausing again is not an error.
     done(
         &mut daemon,
         &["pause", "--mirror", "test", "--topics", &paused],
@@ -102,7 +103,7 @@ async fn a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back() {
+async fn a_stopped_topic_has_all_records_is_writable_and_gets_its_configs_back() {
     let (source, destination) = shared_pair().await;
     let topic = unique("stopped");
     let own = [
@@ -111,7 +112,7 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
     ];
     source.create_topic(&topic, 1, 1, &own).await;
     produce(source, &topic, 0, &records(1, 100)).await;
-    // A source that is slow for a moment is not taken for one that has died during the stop.
+    // A briefly slow source must not be mistaken for one that has died during the stop.
     let patient = "[mirror.fetch]\nmax_wait = \"5s\"\n";
     let from = source.bootstrap();
     let to = destination.bootstrap();
@@ -186,8 +187,8 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
     assert_eq!(end_of(destination, &topic).await, end + 10);
 }
 
-/// Waits until it is written down, and read back, that partition 0 is FAILED for good, with a later
-/// state epoch than this: which it is. A command that comes before finds nothing to recover.
+/// Waits until partition 0 is stored, and read back, as permanently FAILED with a state epoch above
+/// `state_epoch`. Returns the new epoch. A `recover` sent earlier would find nothing to recover.
 pub(crate) async fn failed_after(daemon: &mut Daemon, topic: &str, state_epoch: i32) -> i32 {
     poll_until("it is written down", async || {
         let found = read_state(daemon, topic).await;
@@ -218,8 +219,8 @@ async fn a_failure_and_its_reason_survive_a_restart_and_recover_brings_the_parti
     let status = wait_in(&mut daemon, &topic, 0, "FAILED").await;
     assert_eq!(reason(&status, &topic, 0), why);
     assert_eq!(partition(&status, &topic, 0).unwrap()["permanent"], true);
-    // Without its cause gone it fails again, for what it finds now. The source has the later
-    // offsets too, so both logs are compared.
+    // The cause is still there, so it fails again. The source has the later offsets too, so both
+    // logs are compared.
     produce(source, &topic, 0, &records(3, 10)).await;
     done(
         &mut daemon,
@@ -243,7 +244,7 @@ async fn a_failure_and_its_reason_survive_a_restart_and_recover_brings_the_parti
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it() {
+async fn deleting_a_mirror_requires_stopped_topics_and_removes_its_state() {
     let (source, destination) = shared_pair().await;
     let topic = unique("deleted");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -261,7 +262,7 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     delete_when_restored(&mut daemon).await;
-    // Neither while it is being deleted nor afterwards.
+    // `start` is rejected both during and after the deletion.
     let start = ["start", "--mirror", "test", "--topics", &topic];
     refused(&mut daemon, &start, "restart its processes").await;
     let state = state_topic(&[&topic]);
@@ -278,7 +279,7 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
             let known = last.entry(key.to_owned()).or_insert(found);
             *known = found.max(*known);
         }
-        // Its owner keeps the topic that was stopped.
+        // Only the record that marks the topic as stopped remains.
         let is_right = |(key, (_, removed)): (&String, &(i64, bool))| {
             *removed != key.starts_with(STOPPED_TOPIC)
         };
@@ -306,9 +307,9 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
     assert_eq!(end_of(destination, &topic).await, end);
 }
 
-/// Starts it again with another topic in its file, under the same state topic, as if it had been
-/// stopped during the deletion and its session were over: the mark is still there, and nobody has
-/// any work from before.
+/// Restarts the daemon with another topic selection but the same state topic, as if it had died
+/// during the deletion and its session had expired. The deletion mark is still there, and no member
+/// has any earlier assignment.
 async fn restart_without_its_mirror(daemon: &mut Daemon, destination: &KafkaCluster, topic: &str) {
     end(daemon).await;
     let key = StateKey::Mirror {
@@ -334,14 +335,15 @@ async fn restart_without_its_mirror(daemon: &mut Daemon, destination: &KafkaClus
     .await;
     daemon
         .wait_until("it is deleted to the end", |status| {
-            // Null while nothing is remembered, false once it has begun anew.
+            // Null while there is no stored state, and false once the mirror has started from
+            // scratch.
             status["mirrors"][0]["deleting"] != true
         })
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_is_used_for_something_else_is_not_taken_for_the_state_topic() {
+async fn a_topic_without_compaction_is_rejected_as_the_state_topic() {
     let (source, destination) = shared_pair().await;
     let topic = unique("else");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -364,7 +366,7 @@ async fn a_topic_that_is_used_for_something_else_is_not_taken_for_the_state_topi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mirrors_in_a_circle_are_refused_and_the_first_goes_on() {
+async fn a_mirror_loop_is_rejected_and_the_first_mirror_continues() {
     let (source, destination) = shared_pair().await;
     let topic = unique("circle");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -383,7 +385,7 @@ async fn mirrors_in_a_circle_are_refused_and_the_first_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_two_mirrors_want_is_had_by_one() {
+async fn a_topic_selected_by_two_mirrors_is_mirrored_by_only_one() {
     let (source, destination) = shared_pair().await;
     let topic = unique("wanted");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -391,7 +393,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
     let twice = format!("{text}{}", mirror_as(&text, "zest"));
     let mut daemon = Daemon::start(&twice);
-    // Whichever looks at its source first has it.
+    // The mirror that lists its source first gets the topic.
     let status = daemon
         .wait_until("one has it and the other is refused", |status| {
             (0..2).any(|has| {
@@ -405,7 +407,8 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
             })
         })
         .await;
-    // The other has nothing of it to stop, which would end in its neighbour's log.
+    // The other mirror has nothing to stop, so it can be deleted. A stop would write to the first
+    // mirror's log.
     let mut mirrors = status["mirrors"].as_array().unwrap().iter();
     let other = mirrors.find(|mirror| !mirror["topic_errors"].as_array().unwrap().is_empty());
     let other = other.unwrap()["name"].as_str().unwrap();
@@ -429,7 +432,7 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_may_come_before_the_first_sight_of_a_new_source_topic() {
+async fn start_may_be_issued_before_a_recreated_source_topic_has_been_seen() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

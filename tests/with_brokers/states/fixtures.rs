@@ -1,4 +1,5 @@
-//! Lets tests write and query the records of a state topic. Must not start anything.
+//! Helpers with which tests create a state topic (where truemirror stores the state of each
+//! partition), write records to it and query them. They start no process.
 
 use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateRecord, StateValue};
 use truemirror_domain::types::TopicPartition;

@@ -1,4 +1,5 @@
-//! States of partitions, the state topic, and the remedies of failures.
+//! Tests the states of mirrored partitions, the state topic that stores them, and the documented
+//! remedies for failures.
 
 pub(crate) mod commands;
 pub(crate) mod fixtures;

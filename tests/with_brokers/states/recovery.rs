@@ -1,5 +1,6 @@
-//! States after unusual events: unknown records in the state topic, replaced topics and clusters,
-//! repeated failures, and stops that must end.
+//! Tests partition states after unusual events: unknown records in the state topic, deleted or
+//! replaced topics and clusters, repeated failures, and *stops* (which end mirroring and make a
+//! topic writable) that must complete despite faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ const WRITE_TXN_MARKERS: i16 = 27;
 /// Api key of DescribeConfigs.
 const DESCRIBE_CONFIGS: i16 = 32;
 
-/// Returns after the mirror has looked at all topics of both clusters once more: it has found one
-/// that is new. The name must be one that the mirror's pattern matches.
+/// Returns after the mirror has refreshed the topics of both clusters again, which it proves by
+/// mirroring a new topic. The mirror's pattern must match names with this prefix.
 async fn looked_again(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -105,7 +106,7 @@ pub(crate) async fn read_state(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_of_later_versions_and_lone_tombstones_are_left_alone() {
+async fn unknown_record_types_and_orphan_tombstones_in_the_state_topic_are_ignored() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -144,8 +145,7 @@ async fn records_of_later_versions_and_lone_tombstones_are_left_alone() {
     wait_in(&mut daemon, &topic, 0, "PAUSED").await;
     let one = read_state(&mut daemon, &topic).await;
     assert_eq!(one.state, PartitionState::Paused.number(), "{one:?}");
-    // The state partitions are loaded side by side, and each says what it skips, once more if it is
-    // loaded once more.
+    // The state partitions load in parallel. Each logs what it skips, every time it is loaded.
     poll_until("every state partition is loaded", async || {
         let said = daemon.log_lines_with(&["WARN", &format!("type {later_type}")]);
         let says = |place: i32| {
@@ -174,7 +174,7 @@ async fn records_of_later_versions_and_lone_tombstones_are_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_batch_larger_than_one_read_is_loaded() {
+async fn a_state_batch_larger_than_the_fetch_size_is_loaded() {
     const PARTITIONS: i32 = 3000;
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
@@ -182,7 +182,7 @@ async fn a_state_batch_larger_than_one_read_is_loaded() {
     let state = state_topic(&[&topic]);
     let large = [("max.message.bytes", "10000000")];
     make_state_topic(destination, &state, 1, &large).await;
-    // Two kilobytes of words each: more than 5 MiB, which is what one read of the loader asks for.
+    // Each record has 2 KB of text, so the batch exceeds the loader's fetch size of 5 MiB.
     let words: String = (0..500).map(|n| format!("{n:04}")).collect();
     let content: Vec<TestRecord> = (0..PARTITIONS)
         .map(|index| {
@@ -226,7 +226,7 @@ async fn a_state_batch_larger_than_one_read_is_loaded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
+async fn a_new_mirror_inherits_no_state_from_a_deleted_one_with_the_same_name() {
     let (source, destination) = shared_pair().await;
     let old = unique("topic-old");
     let new = unique("topic-new");
@@ -242,7 +242,7 @@ async fn nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
     let stopped = read_state(&mut daemon, &old).await;
     assert!(stopped.last_mirror_epoch >= 0, "{stopped:?}");
     delete_when_restored(&mut daemon).await;
-    // Of every kind of record: state, last mirrored epoch, topic and mirror.
+    // Check every kind of record: state, last mirrored epoch, topic and mirror.
     let removed = async || {
         let lines = read_all(&destination.bootstrap(), &state, "read_committed").await;
         let mut last: BTreeMap<String, (i64, bool)> = BTreeMap::new();
@@ -305,10 +305,10 @@ async fn nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
     arrives(source, destination, &[&new]).await;
 }
 
-// ---- what was there is not there any more, or is something else
+// ---- Deleted or replaced topics and clusters
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
+async fn a_state_topic_deleted_while_in_use_is_recreated_from_memory() {
     let (source, destination) = shared_pair().await;
     let moving = unique("topic-moving");
     let paused = unique("topic-paused");
@@ -336,14 +336,15 @@ async fn a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
         found.len() == STATE_PARTITIONS as usize
             && found.values().all(|view| view.leader.is_some())
     );
-    // All of it: what is wanted of topics may stand in another state partition than their states.
+    // Wait for all state partitions: a topic's desired state may be stored in a different one than
+    // its partitions' states.
     poll_until("ready", async || match daemon.get("/readyz").await? {
         (200, _) => Ok(()),
         (code, words) => Err(format!("{code}: {words}")),
     })
     .await;
     for (topic, known) in [&moving, &paused].into_iter().zip(known) {
-        // Its state epoch is among it: epochs go on rising.
+        // This includes the state epoch, so epochs keep increasing.
         assert_eq!(read_state(&mut daemon, topic).await, known);
     }
     let said = daemon.log_lines_with(&["ERROR"]);
@@ -360,7 +361,7 @@ async fn a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_that_was_made_anew_is_copied_from_the_beginning() {
+async fn a_recreated_destination_topic_is_mirrored_from_the_beginning() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -427,7 +428,7 @@ async fn all_topics_stay_failed_if_the_source_has_lost_them_at_once() {
         assert_eq!(end_of(destination, &deleted).await, 20);
         assert_eq!(end_of(destination, &anew).await, 100);
     }
-    // Their copies are to be had for good, also from a process that has never seen their sources.
+    // The copies can still be stopped, even by a process that has never seen their source topics.
     for topic in [&deleted, &anew] {
         topic_command(&mut daemon, "stop", topic).await;
     }
@@ -444,7 +445,7 @@ async fn all_topics_stay_failed_if_the_source_has_lost_them_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to_them() {
+async fn a_destination_topic_deleted_or_replaced_by_an_operator_is_left_alone() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("theirs");
     let gone = format!("{prefix}-gone");
@@ -477,7 +478,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
         assert!(there.is_err(), "{there:?}");
     };
     untouched().await;
-    // Nor does a process begin anew that knows only what is written down.
+    // A restarted process, which knows only the stored state, does not start from scratch either.
     restart(&mut daemon).await;
     looked_again(source, destination, &mut daemon, &prefix).await;
     for topic in [&gone, &theirs] {
@@ -500,7 +501,7 @@ async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to
     assert_eq!(configs["retention.ms"], "7777777");
 }
 
-/// Waits until a topic has the retention that it does not have while it is mirrored.
+/// Waits until the topic has its original retention instead of the override for mirroring.
 async fn wait_given_back(cluster: &KafkaCluster, topic: &str) {
     poll_until("its configs are its own", async || {
         let of = ConfigOf::Topic(topic.to_owned());
@@ -514,7 +515,7 @@ async fn wait_given_back(cluster: &KafkaCluster, topic: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_cluster_under_the_sources_address_halts_the_mirror() {
+async fn a_different_cluster_at_the_sources_address_halts_the_mirror() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let (other, destination) = shared_pair().await;
@@ -532,7 +533,7 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
     let ours = source.cluster_id();
     let theirs = other.cluster_id();
 
-    // A running one knows its source: it waits until that is back.
+    // A running process knows the source's cluster id, and waits for that cluster to return.
     lead_to(other.client_port(1));
     daemon
         .wait_until("it is said whose cluster answers", |status| {
@@ -549,7 +550,7 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
     let said = daemon.log_lines_with(&["WARN", theirs]);
     assert_eq!(said.len(), 1, "{said:#?}");
 
-    // So does one that is started then: the state topic knows.
+    // A restarted process knows the id from the state topic.
     lead_to(other.client_port(1));
     restart(&mut daemon).await;
     wait_failed(&mut daemon, &topic, 0, &[ours, theirs]).await;
@@ -582,7 +583,7 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_partitions_are_followed_and_a_wider_destination_is_left_untouched() {
+async fn new_partitions_are_mirrored_and_a_destination_with_more_is_left_untouched() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
     let grown = format!("{prefix}-grown");
@@ -621,7 +622,7 @@ async fn new_partitions_are_followed_and_a_wider_destination_is_left_untouched()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_partitions_are_followed_by_sidecars_that_do_not_coordinate_too() {
+async fn new_partitions_are_also_picked_up_by_processes_that_do_not_coordinate() {
     let (source, destination) = shared_pair().await;
     let topic = unique("widened");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -645,7 +646,7 @@ async fn new_partitions_are_followed_by_sidecars_that_do_not_coordinate_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_topic_is_not_found_again() {
+async fn a_stopped_topic_is_not_rediscovered_by_its_pattern() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("found");
     let topic = format!("{prefix}-stopped");
@@ -668,7 +669,7 @@ async fn a_stopped_topic_is_not_found_again() {
     }
 }
 
-// ---- failures that are tried again
+// ---- Failures that are retried
 
 fn attempt_of(shown: &[Value], topic: &str) -> Option<(String, i64)> {
     let one = shown.iter().find(|one| one["topic"] == topic)?;
@@ -676,8 +677,8 @@ fn attempt_of(shown: &[Value], topic: &str) -> Option<(String, i64)> {
     Some((state, one["retryAttempt"].as_i64()?))
 }
 
-/// Waits for a state with an attempt that fits, and returns it. What `always` says must be true of
-/// every look until then.
+/// Waits until the state and the retry attempt satisfy `fits`, and returns the attempt. Every poll
+/// until then must satisfy `always`.
 async fn wait_attempt(
     daemon: &mut Daemon,
     topic: &str,
@@ -700,7 +701,7 @@ async fn wait_attempt(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
+async fn retry_attempts_are_counted_across_restarts_until_they_are_exhausted() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -765,7 +766,7 @@ async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
     wait_attempt(&mut daemon, &topic, well, |_, _| true).await;
 }
 
-/// Makes null of the first array of an answer, which stands behind the throttle time.
+/// Replaces the first array of a response, which follows the throttle time, with null.
 fn null_array<R>(empty: fn(&mut R)) -> Replace
 where
     R: Decodable + Encodable + HeaderVersion + 'static,
@@ -788,7 +789,7 @@ where
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
+async fn a_null_array_in_a_response_fails_only_that_request() {
     const COUNTED_FOR: Duration = Duration::from_secs(3);
     let lent = proxied_pair().await;
     let source = lent.source;
@@ -837,7 +838,7 @@ async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
 // ---- stop
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_that_are_stopped_together_write_their_fences_together() {
+async fn partitions_stopped_together_share_their_write_txn_markers_requests() {
     const PARTITIONS: i32 = 40;
     let lent = proxied_pair().await;
     let source = lent.source;
@@ -908,7 +909,7 @@ async fn next_producer_id(cluster: &KafkaCluster) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_of_the_destination_may_have_the_ids_of_the_sources() {
+async fn destination_producers_may_reuse_the_producer_ids_of_the_source() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -932,7 +933,7 @@ async fn producers_of_the_destination_may_have_the_ids_of_the_sources() {
     for (partition, id) in (0..).zip(&ids) {
         poll_until("the same id at the destination", async || {
             let found = next_producer_id(destination).await;
-            // Beyond it, a test beside this one has got it.
+            // If the id is higher, a parallel test has received the wanted one.
             (found >= *id)
                 .then_some(())
                 .ok_or_else(|| found.to_string())
@@ -955,7 +956,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_source_that_is_away_for_a_while_fails_nothing() {
+    async fn a_long_source_outage_fails_no_partition() {
         const PARTITIONS: i32 = 4;
         let lent = proxied_pair().await;
         let source = lent.source;
@@ -1028,10 +1029,10 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_stop_without_the_right_to_write_markers_ends_after_a_wait_and_says_so() {
+    async fn a_stop_without_permission_to_write_markers_completes_after_a_wait_and_warns() {
         let (source, _) = shared_pair().await;
-        // The broker itself loses the right to speak to its controller, too: it must not be taken
-        // for dead for that.
+        // The broker itself also loses the permission to talk to its controller. The long session
+        // keeps it from being fenced.
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let options = ClusterOptions::new("unfenced")
             .with("authorizer.class.name", authorizer)
@@ -1073,15 +1074,16 @@ mod long {
             .with_permission_type(1);
         poll_until("the broker knows the rules", async || {
             let answer = destination.admin(3, &rules).await;
-            // Where there are rules, nobody may do what none of them allows: not even (31) look at
-            // them.
+            // Once a resource has ACLs, everything that they do not allow is denied, including
+            // DescribeAcls (error 31).
             let known = answer.error_code == 31 || !answer.resources.is_empty();
             known.then_some(()).ok_or_else(|| format!("{answer:?}"))
         })
         .await;
         let took = stop_and_time(&mut daemon, &topic, 1).await;
         eprintln!("stopped without a fence after {took:?}");
-        // The session, which is 10 s by default, and what may be on its way then.
+        // The stop waits for the session timeout, 10 s by default, plus the requests that may still
+        // be in flight.
         assert!(took >= Duration::from_millis(10_500), "{took:?}");
         let said = daemon.log_lines_with(&["WARN", "stopping without a fence", "fenced=false"]);
         assert_eq!(said.len(), 1, "{said:#?}");

@@ -1,4 +1,5 @@
-//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read
+//! Tests an unhealthy state topic, which is where truemirror stores the state of each partition.
+//! The topic has lost its first records, contains transactions of other programs, or cannot be read
 //! or written.
 
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use crate::support::steps::{
 };
 
 #[tokio::test]
-async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted() {
+async fn the_state_topic_is_read_from_its_log_start_and_without_aborted_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("trimmed-state");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -60,12 +61,12 @@ async fn a_state_topic_is_read_from_where_it_begins_and_without_what_was_aborted
 }
 
 #[tokio::test]
-async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
+async fn a_denied_fetch_of_the_state_topic_is_retried_with_backoff() {
     const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
     let lent = proxied_pair().await;
     let topic = unique("refused-state");
-    // The source's state topic has a single reader. With a record in it, the broker answers at
-    // once.
+    // The source's state topic has a single reader. With a record in it, the broker responds
+    // immediately.
     let state = state_topic(&[&topic]);
     make_state_topic(lent.source, &state, 1, &[]).await;
     produce(lent.source, &state, 0, &records(1, 1)).await;
@@ -94,7 +95,7 @@ async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
 }
 
 #[tokio::test]
-async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written() {
+async fn a_command_is_neither_confirmed_nor_applied_before_its_state_record_is_written() {
     let (source, destination) = shared_pair().await;
     let topic = unique("unwritable-state");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -124,7 +125,7 @@ async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_another_name() {
+async fn an_unwritable_state_topic_is_reported_and_move_states_migrates_it() {
     let (source, destination) = shared_pair().await;
     let copied = unique("moved");
     let stopped = unique("moved-stopped");

@@ -1,4 +1,5 @@
-//! This version takes over the state topic that the program of release 0.5.0 has written.
+//! Tests an upgrade from release 0.5.0. The current version must take over the state topic that the
+//! released binary has written.
 
 mod long {
     use tokio::process::Command;

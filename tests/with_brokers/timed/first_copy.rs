@@ -1,4 +1,4 @@
-//! How soon a newcomer has an equal copy: `init`, `check` and `run`.
+//! Measures how long a new user needs from `init`, through `check` and `run`, to a complete copy.
 
 use std::time::Duration;
 
@@ -6,6 +6,6 @@ use crate::commands::init::begin;
 use crate::support::status::hold_to;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn from_nothing_to_an_equal_copy_in_a_minute() {
+async fn init_check_and_run_produce_a_complete_copy_within_a_minute() {
     hold_to(Duration::from_secs(60), "init, check, run", begin().await);
 }

@@ -1,5 +1,5 @@
-//! How soon the offsets of many groups are at the destination, and what rounds cost that find
-//! nothing new.
+//! Measures how quickly the offsets of many consumer groups reach the destination, and how much CPU
+//! a sync round costs when nothing has changed.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
         let rounds = daemon.metric_sum("truemirror_sync_round_seconds", &[("task", "groups")]);
         longest = longest.max(rounds.await);
         let done = daemon.metric_sum(name, &[]).await;
-        // One whose answer was lost is committed again.
+        // A commit whose response was lost is repeated, so the count can be higher.
         (done >= all)
             .then_some(())
             .ok_or_else(|| format!("{done} of {all}"))
@@ -79,7 +79,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
             mirroring.count() == count
         })
         .await;
-    // From one round to the third after it, with all else that a process does in that time.
+    // Measure three rounds, including everything else that the process does meanwhile.
     wait_rounds(&mut daemon, "groups", 1).await;
     let pid = daemon.pid().unwrap();
     let before = cpu_time(pid).unwrap();

@@ -1,6 +1,6 @@
-//! Three hosts, each with a broker and a sidecar beside it: what users see when sidecars are
-//! restarted one after the other, when one stays away, and when a whole host is lost. Must not
-//! share its clusters.
+//! Simulates three hosts, each with a broker and a truemirror process (*sidecar*). Measures how
+//! long mirroring stalls during a rolling restart of the sidecars, while one stays down, and when a
+//! whole host is lost. The test needs its clusters to itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,8 +28,8 @@ fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], i
     Daemon::start(&beside(&member(&text, &id.to_string(), ""), id))
 }
 
-/// Waits until one of them describes all partitions in this state, and says so of those of the
-/// others too.
+/// Waits until `describe` on this sidecar shows all partitions in this state, including those of
+/// the others.
 async fn wait_described(daemon: &mut Daemon, state: &str) {
     eventually!(
         &format!("all are described {state}"),
@@ -41,8 +41,8 @@ async fn wait_described(daemon: &mut Daemon, state: &str) {
     );
 }
 
-/// Waits until each of the three mirrors what its own broker leads, so many partitions of these
-/// topics in all: what is on its way to one is nobody's example of a host that stays.
+/// Waits until each of the three sidecars mirrors the partitions that its own broker leads,
+/// `wanted` in total. A partition that is still being reassigned would distort the measurement.
 async fn wait_beside(
     destination: &KafkaCluster,
     topics: &[&str],
@@ -69,8 +69,8 @@ fn worst(still: &BTreeMap<i32, Duration>, of: &[i32]) -> Duration {
     of.iter().map(|partition| still[partition]).max().unwrap()
 }
 
-/// Holds the longest time for which a partition stood still to that of the source and of Kafka's
-/// own topic beside it, and this.
+/// Asserts that the longest stall of a mirrored partition is at most `limit` plus the stalls of the
+/// source and of an unmirrored topic on the destination.
 async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
     let [mirrored, plain, source] = seen;
     let mirrored = mirrored.longest().await;
@@ -82,7 +82,7 @@ async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
+async fn rolling_restarts_and_the_loss_of_a_process_or_host_stall_mirroring_only_briefly() {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -92,7 +92,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
     source.create_topic(&single, 1, 1, &[]).await;
     produce(source, &single, 0, &records(1, 10)).await;
-    // What Kafka itself makes of a lost host is seen in a topic that nobody mirrors.
+    // An unmirrored topic shows how long Kafka itself stalls after a host is lost.
     destination.create_topic(&plain, PARTITIONS, 3, &[]).await;
     let load = Load::start(
         &source.bootstrap(),
@@ -158,7 +158,7 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     wait_mirroring(&mut [&mut one, &mut three], 12).await;
     let seen = watch();
     sleep(scaled(Duration::from_secs(5), Duration::from_secs(300))).await;
-    // Records flow without a pause, so both sides are hardly ever equal, and yet little is missing.
+    // Records are produced continuously, so the lag is rarely zero, but it stays small.
     poll_until("all are MIRRORING with little lag", async || {
         let shown = described(&mut one).await;
         let mirroring = shown.iter().filter(|one| one["state"] == "MIRRORING");

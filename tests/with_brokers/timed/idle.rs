@@ -11,7 +11,7 @@ use crate::support::process::{cpu_time, resident_bytes};
 use crate::support::settings::Settings;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_idle_partitions_cost_next_to_nothing() {
+async fn a_thousand_idle_partitions_use_little_cpu_and_memory() {
     let source = KafkaCluster::start(ClusterOptions::new("source")).await;
     let destination = KafkaCluster::start(ClusterOptions::new("destination")).await;
     let topics: Vec<String> = (0..20).map(|n| unique(&format!("idle{n}"))).collect();
@@ -35,7 +35,7 @@ async fn a_thousand_idle_partitions_cost_next_to_nothing() {
     let pid = daemon.pid().unwrap();
     let cpu = cpu_time(pid).unwrap();
     let since = Instant::now();
-    // Whole rounds of the refresh: one of them is most of what there is to do.
+    // Measure whole metadata refresh intervals, because a refresh is most of the work.
     sleep(Duration::from_secs(60)).await;
     let used = (cpu_time(pid).unwrap() - cpu).as_secs_f64() / since.elapsed().as_secs_f64();
     let memory = resident_bytes(pid).unwrap() as f64 / 1024.0 / 1024.0;

@@ -1,4 +1,5 @@
-//! A frozen broker or a backlog delays only the affected partitions. Must not share its clusters.
+//! Tests that a frozen broker or one mirror's backlog delays only the affected partitions. The
+//! tests measure time, so they run one at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::support::stillness::Stillness;
 
 const PARTITIONS: i32 = 6;
 
-/// Log ends by partition, of those whose leaders answer.
+/// Returns the destination's log end offsets by partition, for those whose leaders respond.
 async fn known_ends(daemon: &mut Daemon, topic: &str) -> Result<BTreeMap<i64, i64>, String> {
     let status = daemon.status().await?;
     let partitions = status["mirrors"][0]["partitions"]
@@ -140,8 +141,8 @@ async fn a_frozen_destination_broker_starves_no_other() {
     a_second_signal_ends_it_at_once(source, destination, topic).await;
 }
 
-/// With appends at a frozen broker unanswered, the first signal waits for them, the second does
-/// not.
+/// While appends to a frozen broker are pending, the first SIGTERM waits for them, and the second
+/// does not.
 async fn a_second_signal_ends_it_at_once(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -149,7 +150,8 @@ async fn a_second_signal_ends_it_at_once(
 ) {
     let load = Load::start(&source.bootstrap(), 1_000, &[(topic.to_owned(), 0)]);
     let mut daemon = start(source, destination, &[topic]);
-    // An append connection must be there: one that is still being made has nothing unanswered.
+    // The append connection must exist first. One that is still being opened has no pending
+    // request.
     eventually!(
         "records flow",
         [mirrored = daemon
@@ -173,7 +175,7 @@ async fn a_second_signal_ends_it_at_once(
     let asked = Instant::now();
     let status = daemon.terminate().await;
     destination.resume(frozen);
-    // Without the second one it waits for more than eight.
+    // Without the second signal, the process would wait for more than eight seconds.
     hold_to(
         Duration::from_secs(1),
         "ended by the second signal",
@@ -194,12 +196,12 @@ fn backlog_megabytes() -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backlog_of_one_mirror_holds_up_no_other() {
+async fn the_backlog_of_one_mirror_does_not_stall_another() {
     let (source, destination) = shared_pair().await;
     let [flowing, backlog, plain] = ["flowing", "backlog", "plain"].map(unique);
     source.create_topic(&flowing, PARTITIONS, 1, &[]).await;
     source.create_topic(&backlog, PARTITIONS, 1, &[]).await;
-    // What Kafka itself makes of so much work is seen in a topic that nobody mirrors.
+    // An unmirrored topic shows how long Kafka itself stalls under this load.
     destination.create_topic(&plain, PARTITIONS, 1, &[]).await;
     let records = (backlog_megabytes() * 1_000).to_string();
     let server = format!("bootstrap.servers={}", source.bootstrap());

@@ -1,5 +1,5 @@
-//! Kills under load: of truemirror itself, of destination leaders, of source leaders; and leader
-//! moves. Whatever happens, the copy is equal in the end and records flow again soon.
+//! Kills truemirror, destination leaders and source leaders under load, and moves leaders. In each
+//! case mirroring must resume within seconds, and the copy must be equal in the end.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn sum_of_ends(cluster: &KafkaCluster, topic: &'static str) -> i64 {
     found.map_or(0, |ends| ends.values().map(|(_, end)| end).sum())
 }
 
-/// Waits until the copy has grown beyond `from`; how long it took since `since`.
+/// Waits until the copy has grown beyond `from`. Returns the time elapsed since `since`.
 async fn flows_again(
     destination: &KafkaCluster,
     topic: &'static str,
@@ -73,7 +73,7 @@ pub(crate) fn load(source: &KafkaCluster, topic: &str) -> Load {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_at_random_points_under_load() {
+async fn mirroring_resumes_quickly_after_random_kills_under_load() {
     let (source, destination) = crate::support::kafka::shared_pair().await;
     let topic = topic("kills");
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
@@ -116,7 +116,7 @@ async fn kill_leaders(
         })
         .await;
         let from = end_of(destination, topic, partition).await;
-        // The producer needs its time to find the new leader, too: counted is from when there is
+        // The producer also needs time to find the new leader, so measure from when there is
         // something to copy.
         let mut since = Instant::now();
         let took = poll_until("the partition flows", async || {
@@ -141,14 +141,14 @@ async fn kill_leaders(
     daemon.assert_no_partition_failed();
 }
 
-/// One partition's log end as its leader says; -1 while a partition of the topic has none.
+/// Returns a partition's log end offset, or -1 while any partition of the topic has no leader.
 async fn end_of(cluster: &KafkaCluster, topic: &'static str, partition: i32) -> i64 {
     let found = look(&cluster.direct_bootstrap(), topic, "read_uncommitted").await;
     found.map_or(-1, |ends| ends[&partition].1)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn destination_leaders_killed_and_moved() {
+async fn mirroring_resumes_quickly_when_destination_leaders_are_killed_or_moved() {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -159,7 +159,7 @@ async fn destination_leaders_killed_and_moved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn source_leaders_killed_and_moved() {
+async fn mirroring_resumes_quickly_when_source_leaders_are_killed_or_moved() {
     let lent = three_sources().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -169,7 +169,7 @@ async fn source_leaders_killed_and_moved() {
     moved_leaders(source, destination, source, topic).await;
 }
 
-/// Leaders move by reassignment and preferred election, nobody dies.
+/// Moves leaders by reassignment and preferred election, without killing a broker.
 async fn moved_leaders(
     source: &KafkaCluster,
     destination: &KafkaCluster,

@@ -1,6 +1,6 @@
-//! Limits of time: how soon records flow again after kills, freezes and lost hosts, and how soon
-//! many partitions stop or switch. `tests/run` runs these tests one at a time, with the program of
-//! the packages.
+//! Tests with time limits: how quickly mirroring resumes after kills, freezes and lost hosts, and
+//! how quickly many partitions fail over or switch. `tests/run` runs them one at a time, with the
+//! binary that goes into the packages.
 
 mod first_copy;
 mod groups;

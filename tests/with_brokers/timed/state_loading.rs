@@ -1,4 +1,5 @@
-//! How soon a coordinator has read what stands in its state topic.
+//! Measures how quickly a process loads a large state topic, where truemirror stores the state of
+//! each partition. Until then, queries must get a retriable error instead of a wrong state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::support::status::{hold_to, wait_mirrored};
 use crate::support::steps::start;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
+async fn states_load_within_seconds_and_are_never_reported_as_unknown_meanwhile() {
     const RECORDS: usize = 200_000;
     const OF_TOPIC: usize = 1_000;
     let (source, destination) = shared_pair().await;

@@ -1,5 +1,6 @@
-//! How soon hundreds of partitions are ordinary ones: the source lives, is dead, or has been since
-//! before a restart.
+//! Measures how quickly a stop (the end of mirroring in a failover) makes hundreds of partitions
+//! writable. The source is alive, has just died, or has been dead since before truemirror
+//! restarted.
 
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
         &config(&from, &to, &names, ""),
         crate::support::daemon::ALL_LINES,
     );
-    // And in step with the load: how long a first copy takes is not the question.
+    // Also wait until the lag is small, because the first copy is not being measured.
     daemon
         .wait_until("all are MIRRORING", |status| {
             let in_step = |one: &&Value| {

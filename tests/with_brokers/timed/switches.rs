@@ -1,5 +1,5 @@
-//! The pause of `switch --fence` for applications: from the last acknowledged write at the source
-//! to the first at the destination.
+//! Measures how long applications cannot write during `switch --fence`: from the last acknowledged
+//! write on the source to the first on the destination.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::producer::{Load, every_partition, records};
 use crate::support::status::{hold_to, scaled};
 use crate::support::steps::all_ends;
 
-/// Switches so many topics of this width under a load of 1,000 records a second.
+/// Switches `topics` topics of `width` partitions each, under a load of 1,000 records per second.
 async fn switch_within(limit: Duration, topics: usize, width: i32) {
     let options = |name: &str| {
         let options = ClusterOptions {
@@ -53,7 +53,7 @@ async fn switch_within(limit: Duration, topics: usize, width: i32) {
         let begun = Instant::now();
         let mut delivered = load.delivered();
         let mut last_write = begun;
-        // Like an application, the load ends when the fence refuses it.
+        // Like an application, the load ends when the write fence denies it.
         while load.failed() == 0 && switch.outcome().is_none() {
             if load.delivered() > delivered {
                 delivered = load.delivered();
@@ -88,11 +88,11 @@ async fn switch_within(limit: Duration, topics: usize, width: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hundred_partitions_are_writable_again_within_two_seconds() {
+async fn a_switch_of_a_hundred_partitions_blocks_writes_for_under_two_seconds() {
     Box::pin(switch_within(Duration::from_secs(2), 10, 10)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn thousands_of_partitions_are_writable_again_within_ten_seconds() {
+async fn a_switch_of_thousands_of_partitions_blocks_writes_for_under_ten_seconds() {
     Box::pin(switch_within(Duration::from_secs(10), scaled(5, 50), 100)).await;
 }

@@ -1,5 +1,5 @@
-//! Copies that are compared with their source while they are mirrored. Must not compare anything
-//! itself but the end.
+//! Tests background verification, in which the running daemon continuously compares the copy with
+//! its source and fails a partition that differs.
 
 use crate::eventually;
 use crate::support::daemon::{Daemon, config, verified};
@@ -14,7 +14,7 @@ use crate::support::steps::{arrives, end, produce};
 
 /// Changes a letter of a record, and the checksum of its batch.
 fn alter(mut batches: &mut [u8], text: &[u8]) {
-    // Batches in front of it go by.
+    // Skip the batches before it.
     let mut at = position(batches, text).unwrap();
     let end_of = |batch: &[u8]| 12 + u32::from_be_bytes(batch[8..12].try_into().unwrap()) as usize;
     while at >= end_of(batches) {
@@ -49,7 +49,7 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
         .wait_metric("truemirror_verified_offset", &labels, 2_500.0)
         .await;
 
-    // While it is copied the source shows another record than it has.
+    // While the record is being copied, the proxy changes its value.
     end(&mut daemon).await;
     let text = b"as it was written";
     let altered = on_records_with(text.to_vec(), u64::MAX, move |answer| {

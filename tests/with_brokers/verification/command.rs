@@ -1,5 +1,5 @@
-//! `truemirror verify` and the reader under it, over real Kafka. Both clusters are written by
-//! librdkafka, so that nothing of the mirror is needed.
+//! Tests `truemirror verify`, which compares a copy with its source, and the record reader that it
+//! uses. librdkafka writes to both clusters, so no mirror is involved.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -62,7 +62,7 @@ async fn verify(source: &str, destination: &str, include: &str, args: &[&str]) -
     }
 }
 
-/// Both outputs of the command, which must agree on the exit code.
+/// Runs the command for text and for JSON output. Both must have the same exit code.
 async fn verify_both_ways(
     (source, destination): (&KafkaCluster, &KafkaCluster),
     include: &str,
@@ -87,7 +87,7 @@ async fn create(pair: (&KafkaCluster, &KafkaCluster), topic: &str, configs: &[(&
 }
 
 async fn write(cluster: &KafkaCluster, topic: &str, records: &[TestRecord]) -> Vec<i64> {
-    // One request at a time: else a batch that is refused once comes behind the next one.
+    // Send one request at a time. Otherwise a retried batch would land after the next one.
     let one = ("max.in.flight.requests.per.connection", "1");
     let options = ProducerOptions {
         extra: vec![(one.0.into(), one.1.into())],
@@ -110,7 +110,7 @@ async fn wait_for_end(cluster: &KafkaCluster, topic: &str, end: i64) {
     );
 }
 
-/// The same at every call: with timestamps, so that both clusters get the same.
+/// Returns deterministic records with fixed timestamps, so that both clusters get identical ones.
 fn steady(seed: u64, count: usize) -> Vec<TestRecord> {
     let mut records = records(seed, count);
     for (record, timestamp) in records.iter_mut().zip(1_700_000_000_000..) {
@@ -143,7 +143,7 @@ fn offsets(batches: &[VisibleBatch]) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn what_is_equal_is_called_equal_whatever_the_codec() {
+async fn verify_accepts_equal_topics_with_any_codec_and_batch_size() {
     let pair = shared_pair().await;
     let prefix = unique("equal");
     let mut written = 0;
@@ -179,7 +179,7 @@ async fn what_is_equal_is_called_equal_whatever_the_codec() {
 }
 
 #[tokio::test]
-async fn the_first_difference_is_named_with_its_offset() {
+async fn verify_reports_the_first_difference_with_its_offset() {
     let pair = shared_pair().await;
     let prefix = unique("different");
     let base = steady(7, 20);
@@ -285,11 +285,11 @@ async fn the_first_difference_is_named_with_its_offset() {
         "{text}"
     );
 
-    // One topic of it alone.
+    // Verify a single topic.
     let only = format!("{prefix}-behind");
     let (code, text, _) = verify_both_ways(pair, &prefix, &["--topics", &only]).await;
     assert_eq!(code, 0, "{text}");
-    // The difference lies before the last offsets, or within.
+    // The difference is just outside the range of `--last`, and then just inside.
     let value = format!("{prefix}-value");
     for (last, code_wanted, compared) in [("8", 0, 8), ("9", 1, 0)] {
         let args = ["--topics", &value, "--last", last];
@@ -328,7 +328,7 @@ async fn a_record_may_be_missing_only_where_compaction_could_have_removed_it() {
         producer.begin().await;
         producer.produce(&topic, 0, &[at("a", "1")]).await;
         producer.commit().await;
-        // The marker follows the answer to the commit.
+        // The marker is written after the response to the commit.
         wait_for_end(pair.1, &topic, 2).await;
         write(pair.1, &topic, &[at("k", "new")]).await;
     }
@@ -401,7 +401,7 @@ async fn the_destination_must_begin_where_the_source_does_or_before() {
 }
 
 #[tokio::test]
-async fn the_reader_shows_what_a_consumer_is_shown() {
+async fn the_reader_returns_exactly_the_records_that_a_consumer_sees() {
     let (source, _) = shared_pair().await;
     let topic = unique("transactions");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -416,7 +416,8 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
     };
     let mut next = steady(3, 200).into_iter();
     let mut some = |count: usize| next.by_ref().take(count).collect::<Vec<_>>();
-    // Two transactions inside of each other, plain records between, both ends in both orders.
+    // Two interleaved transactions with plain records between them, in all combinations of commit
+    // and abort.
     for (x_commits, y_commits) in [(false, true), (true, false), (false, false), (true, true)] {
         x.begin().await;
         x.produce(&topic, 0, &some(5)).await;
@@ -436,7 +437,7 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
         y.abort().await;
     }
     write(source, &topic, &some(1)).await;
-    // The last marker follows the answer to the abort.
+    // The last marker is written after the response to the abort.
     eventually!(
         "all is decided",
         [
@@ -470,7 +471,8 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
             offsets
         };
         assert!(wanted.len() > 10, "{wanted:?}");
-        // In one answer, and batch by batch: then most answers begin inside of a transaction.
+        // Read everything in one fetch, and then batch by batch, so that most responses begin
+        // inside a transaction.
         for fetch_bytes in [1 << 20, 1] {
             let options = ReadOptions {
                 fetch_bytes,
@@ -481,7 +483,8 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
             assert_eq!(offsets(&batches), wanted, "{isolation}, {fetch_bytes}");
             assert_eq!(reader.position(), end);
             assert!(batches.iter().any(|batch| batch.records.is_empty()));
-            // From every offset, also from within batches, up to one that cuts a batch.
+            // Read from every offset, including those inside a batch, up to an end in the middle of
+            // a batch.
             for start in (0..end).step_by(if fetch_bytes == 1 { 9 } else { 1 }) {
                 let part = start..end - 3;
                 let mut reader =
@@ -500,7 +503,7 @@ async fn the_reader_shows_what_a_consumer_is_shown() {
 }
 
 #[tokio::test]
-async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it() {
+async fn the_reader_handles_oversized_batches_and_reports_unreadable_offsets() {
     let (source, _) = shared_pair().await;
     let topic = unique("big");
     source
@@ -597,7 +600,7 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
 }
 
 #[tokio::test]
-async fn whoever_cannot_be_compared_is_told_why_in_one_line() {
+async fn verify_explains_in_one_line_why_it_cannot_compare() {
     let pair = shared_pair().await;
     let source = pair.0.bootstrap();
     let destination = pair.1.bootstrap();
@@ -633,12 +636,13 @@ async fn whoever_cannot_be_compared_is_told_why_in_one_line() {
 }
 
 #[tokio::test]
-async fn control_records_are_told_from_holes_and_from_records() {
+async fn verify_accepts_a_control_record_only_where_the_source_has_no_record() {
     let pair = shared_pair().await;
     let topic = unique("controls");
     create(pair, &topic, &[]).await;
     let content = steady(5, 4);
-    // At the destination the third offset is a marker; what comes then is the source's again.
+    // On the destination the third offset is a marker. The record after it matches the source
+    // again.
     write(pair.0, &topic, &content).await;
     let options = ProducerOptions::default().transactional(&unique("id"));
     let producer = Producer::new(&pair.1.bootstrap(), &options).await;
@@ -655,7 +659,7 @@ async fn control_records_are_told_from_holes_and_from_records() {
     assert!(words.contains("a control record"), "{words}");
     assert!(text.contains("DIFFERENT at 2"), "{text}");
 
-    // Where the source has a marker of its own, both have nothing.
+    // If the source has a marker at that offset too, the logs are equal.
     let equal = unique("controls-equal");
     create(pair, &equal, &[]).await;
     for cluster in [pair.0, pair.1] {

@@ -1,4 +1,4 @@
-//! Comparisons of a copy with its source.
+//! Tests the comparison of a copy with its source, by `truemirror verify` and in the background.
 
 mod background;
 mod command;

@@ -1,4 +1,6 @@
-//! Groups and logs that lose their ends: no group passes a record that it has not read.
+//! Tests consumer offsets when a log is truncated and its offsets are reused for different records.
+//! No group may end up past a record that it has not read. The tests truncate logs with a
+//! *takeover*, in which truemirror briefly joins the cluster as a broker.
 
 use truemirror_takeover::ALWAYS_PERMITTED;
 
@@ -16,7 +18,7 @@ use crate::support::settings::Settings;
 use crate::support::steps::{arrives, produce, stop_and_time, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_truncation_no_group_stays_behind_the_cut() {
+async fn offsets_beyond_a_truncation_point_are_moved_back() {
     let (source, _) = shared_pair().await;
     let lent = three_sources().await;
     let old = lent.source;
@@ -77,8 +79,8 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
     );
     assert_eq!(offset(old, early, &topic, 0).await, Some(70));
 
-    // This commit is still to be made when the process dies. The next process does not even copy
-    // offsets.
+    // The process dies while this offset is still waiting to be committed. The next process commits
+    // it even though offset sync is disabled.
     (daemon.wait_logged(&[
         "WARN",
         with_member,
@@ -96,7 +98,7 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_offset_in_records_that_replace_a_lost_tail_is_not_copied() {
+async fn an_offset_committed_after_the_source_was_truncated_and_rewritten_is_not_synced() {
     let (_, destination) = shared_pair().await;
     let lent = three_sources().await;
     let source = lent.source;

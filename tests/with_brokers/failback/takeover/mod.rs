@@ -1,5 +1,6 @@
-//! truemirror as a broker for a moment: real brokers remove the end of their logs, on all replicas
-//! alike, and go on.
+//! Tests the truncation of diverged logs by *takeover*: truemirror briefly joins the cluster as a
+//! broker and leads the partition with a shorter log, so that the real brokers truncate theirs. All
+//! replicas must end up identical and keep working.
 
 mod groups;
 mod long;
@@ -29,7 +30,7 @@ use crate::support::steps::{all_ends, arrives, produce, trim, wait_in};
 /// A broker id that no test cluster has.
 pub(crate) const US: i32 = 900;
 
-/// The table that lets truemirror join these brokers.
+/// Returns the configuration table that lets truemirror join this cluster as a broker.
 pub(crate) fn table(cluster: &KafkaCluster) -> String {
     let controllers = cluster.controllers().into_values();
     let controllers: Vec<_> = controllers.map(|address| address.to_string()).collect();
@@ -63,7 +64,8 @@ fn takeover(cluster: &KafkaCluster) -> (Cluster, Takeover) {
     (found, takeover)
 }
 
-/// The ends to remove: everything from `from` on.
+/// Builds one truncation per partition from its `(from, end)` offsets. Everything from `from` on is
+/// removed.
 async fn cuts(cluster: &Cluster, topic: &str, ends: &[(i64, i64)]) -> Vec<Cut> {
     let topics = Topics::Named(vec![topic.into()]);
     let metadata = cluster.refresh(topics).await.unwrap();
@@ -94,7 +96,7 @@ async fn assert_replicas_end_at(cluster: &KafkaCluster, topic: &str, partition: 
     }
 }
 
-/// Removes the end of three logs, one of them whole, and writes on.
+/// Truncates three partitions, one of them completely, and then produces to them again.
 async fn cut_some(brokers: &KafkaCluster) {
     let topic = unique("cut");
     brokers.create_topic(&topic, 3, 3, &[]).await;
@@ -128,7 +130,7 @@ async fn cut_some(brokers: &KafkaCluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
+async fn a_takeover_truncates_all_replicas_and_keeps_the_replica_assignment() {
     let lent = three_sources().await;
     cut_some(lent.source).await;
     let text = truncating(lent.destination, lent.source, &["none"]);
@@ -151,7 +153,7 @@ async fn all_replicas_lose_the_end_of_their_logs_and_nothing_else() {
     }
 }
 
-/// A transaction whose end is cut off would block its partition for ever.
+/// A transaction that lost only its end would block its partition forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_goes_as_a_whole() {
     let (source, _) = shared_pair().await;
@@ -193,7 +195,7 @@ async fn a_transaction_goes_as_a_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_before_the_cut_keeps_the_records() {
+async fn pausing_a_topic_before_its_truncation_keeps_the_records() {
     const LIST_PARTITION_REASSIGNMENTS: i16 = 46;
     let (source, _) = shared_pair().await;
     let lent = three_sources().await;
@@ -202,7 +204,8 @@ async fn a_pause_before_the_cut_keeps_the_records() {
     source.create_topic(&topic, 1, 1, &[]).await;
     brokers.create_topic(&topic, 1, 3, &[]).await;
     produce(brokers, &topic, 0, &records(1, 5)).await;
-    // The first request belongs to the check. A cut waits for an answer to the next one.
+    // The first request is part of the preliminary check. The truncation waits for the response to
+    // the second.
     let late = Rule::on(
         LIST_PARTITION_REASSIGNMENTS,
         Action::DelayRequest(Duration::from_secs(4)),
@@ -229,10 +232,10 @@ async fn a_pause_before_the_cut_keeps_the_records() {
     }
 }
 
-/// Retention has worked during a long outage: at the new source beyond the last common offset, or
-/// at the old source up to its end.
+/// Retention has deleted records during a long outage: on the new source beyond the last common
+/// offset, or on the old source up to its end.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_way_back_rescues_all_records_that_were_never_copied() {
+async fn a_late_failback_rescues_all_remaining_records_that_were_never_copied() {
     let (new, _) = shared_pair().await;
     let lent = three_sources().await;
     let old = lent.source;

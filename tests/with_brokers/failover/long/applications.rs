@@ -1,5 +1,6 @@
-//! Applications under librdkafka that remember what they have done: a plain producer, a
-//! transactional producer and two consumer groups.
+//! The workload of the long failover tests: a plain producer, a transactional producer and two
+//! consumer groups, all using librdkafka. They track every record that they write or read, so that
+//! a test can find lost, skipped and repeated records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,7 +23,7 @@ pub(super) const GROUPS: [(&str, &str); 2] = [("billing", "classic"), ("shipping
 /// The records that a producer writes at a time.
 const ROUND: usize = 15;
 
-/// The time limit of a request. After it a client gives up a dead cluster.
+/// The request timeout, after which a client gives up on a dead cluster.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The key of a record. Each key belongs to one partition.
@@ -108,7 +109,7 @@ impl Applications {
         Self::start(client, memory, GROUPS, consume)
     }
 
-    /// From now on a producer ends at its first error, as an application does that may not write.
+    /// Makes each producer exit at its next error, like an application that is denied write access.
     pub(super) fn end_at_error(&self) {
         self.ends.at_error.store(true, Ordering::Relaxed);
     }
@@ -129,8 +130,8 @@ impl Drop for Applications {
     }
 }
 
-/// Writes to all partitions, and begins with a new producer after every error. A transactional
-/// producer aborts every fourth transaction.
+/// Writes to all partitions, and creates a new producer after every error. A transactional producer
+/// aborts every fourth transaction.
 fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends: &Ends) {
     let patience = PATIENCE.as_millis().to_string();
     config

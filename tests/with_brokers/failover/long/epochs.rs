@@ -1,5 +1,6 @@
-//! Consumers with `assign()` that keep running while their address moves from a dead source to the
-//! destination.
+//! Tests `--raise-epochs` with consumers that use `assign()` and keep running while their bootstrap
+//! address moves from a dead source to the destination. They have read beyond the end of the copy,
+//! and only higher leader epochs make them detect that and rewind.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

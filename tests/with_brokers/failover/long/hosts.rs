@@ -1,5 +1,6 @@
-//! Three hosts with the file of the guide, and TLS between the processes. One host loses the
-//! source, and then the source dies.
+//! Runs truemirror on three simulated hosts with the configuration from `docs/guide/hosts.md`,
+//! including TLS between the processes. One host loses its connection to the source, and then the
+//! source dies.
 
 use crate::support::daemon::{another_mirror, program};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
@@ -12,7 +13,7 @@ use crate::support::steps::{arrives, produce};
 use crate::support::{poll_until, process};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_hosts_go_on_without_a_path_and_fail_over() {
+async fn three_hosts_keep_mirroring_when_one_cannot_reach_the_source_and_can_fail_over() {
     Box::pin(in_own_network(three_hosts)).await;
 }
 

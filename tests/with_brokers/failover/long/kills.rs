@@ -1,5 +1,6 @@
-//! Kills at the steps of `switch --fence`: of the command, of the process that runs the switch, and
-//! of the source.
+//! Kills the command, the process that runs the switch, or the source at each step of
+//! `switch --fence`. The *fence* is the set of ACLs that denies writes to the old cluster. The two
+//! clusters must never both be writable, and a leftover fence must be reported.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ const OFFSET_COMMIT: i16 = 8;
 const CREATE_ACLS: i16 = 30;
 const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 
-/// A proxy holds a request or its response for so long.
+/// How long a proxy delays a request or its response.
 const HOLD: Duration = Duration::from_secs(3);
 
 /// A part of the remedy for a fence that truemirror cannot lift.
@@ -34,13 +35,13 @@ const REMEDY: [&str; 3] = ["WARN", "kafka-acls.sh", "--remove"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The source has the ACL, and its response is under way.
+    /// The source has created the ACL, and its response is in flight.
     Fence,
-    /// A super user's open transaction holds back the last records.
+    /// A superuser's open transaction holds back the last records.
     LastRecords,
-    /// The last commits are under way to the destination.
+    /// The final consumer offsets are in flight to the destination.
     LastCommits,
-    /// The configs of the topic's owner are under way to the destination.
+    /// The topic's original configs are in flight to the destination.
     OwnConfigs,
 }
 
@@ -121,8 +122,8 @@ async fn hold_at(pair: &mut Pair, step: Step) -> (Switch, Option<Producer>) {
     (switch, (step == Step::LastRecords).then_some(holder))
 }
 
-/// The switch ends without the source. If it gives up, a WARN names the remedy for the fence, and
-/// the source's return lifts it.
+/// Kills the source during the switch. If the switch aborts, a warning must say how to remove the
+/// fence, and the fence must be lifted when the source returns.
 async fn kill_source(pair: &mut Pair, switch: Switch, step: Step) {
     let remedies = |site: &mut Site| site.daemon().log_lines_with(&REMEDY).len();
     let before = remedies(&mut pair.passive);
@@ -176,7 +177,7 @@ async fn kill_at(pair: &mut Pair, step: Step, victim: Victim) {
     if let Some(switch) = following {
         watch(pair, switch).await;
     }
-    // A new process, and a source that has just returned, can be refused at first.
+    // The switch can be rejected at first if the process or the source has only just restarted.
     loop {
         let again = pair.switch(&[]).await;
         if watch(pair, again).await {
@@ -197,7 +198,7 @@ async fn kill_at(pair: &mut Pair, step: Step, victim: Victim) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_kill_during_a_switch_leaves_two_writable_sides_or_a_silent_fence() {
+async fn a_kill_during_a_switch_never_leaves_two_writers_or_an_unreported_fence() {
     let steps = [
         Step::Fence,
         Step::LastRecords,
@@ -216,7 +217,8 @@ async fn no_kill_during_a_switch_leaves_two_writable_sides_or_a_silent_fence() {
     ];
     let (mut pair, keys) = Pair::without_tls(|name| ClusterOptions::new(name).proxied()).await;
     pair.active.kafka.create_topic(TOPIC, 1, 1, &[]).await;
-    // The first commit of a cluster creates its offsets topic, which takes longer than a hold.
+    // The first offset commit on a cluster creates `__consumer_offsets`, which takes longer than
+    // `HOLD`.
     commit(&pair.active.kafka, GROUP, &[(TOPIC, 0, 0)], "").await;
     let files = pair.files(&[TOPIC], &keys);
     let files = files.map(|file| member(&file, "only", SHORT_SESSION));

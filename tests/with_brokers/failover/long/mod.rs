@@ -1,5 +1,6 @@
-//! Six failovers in a row between two clusters of three brokers, under load and by the commands of
-//! the runbook. librdkafka judges. The modules do the same with `switch` and a pair.
+//! Runs six failovers in a row between two clusters of three brokers, under load and with the
+//! commands from the runbook. librdkafka clients check that no record is lost and no group skips a
+//! record. The submodules have the other long failover and switch tests.
 
 mod applications;
 mod epochs;
@@ -92,7 +93,7 @@ impl Site {
         );
     }
 
-    /// True if the forecast says that a stop loses nothing.
+    /// Returns true if the dry run says that a failover would lose nothing.
     async fn loses_nothing(&mut self) -> bool {
         let line = "truemirror failover --mirror east-to-west --all --dry-run";
         self.run(line, &["--max-loss", "0"]).await.status.success()
@@ -241,8 +242,8 @@ async fn fail_over_unplanned(
     tokio::join!(to.stop(), producers.end());
 }
 
-/// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has
-/// cut the topic, and whether it has deleted it. Both are as foreseen.
+/// Starts mirroring from the active cluster back to the other one. Returns whether truemirror
+/// truncated the topic, and whether it deleted it. Both must match the dry run.
 async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool; 2] {
     let topic_id = to.topic_id(TOPIC).await;
     let is_new = to.daemon.is_none();
@@ -269,7 +270,7 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool;
             .map_or(0, |daemon| daemon.log_lines_with(&words).len())
     };
     let cuts_before = cuts(to);
-    // `plan` leaves stopped topics alone, so the dry run of `start` speaks for them.
+    // `plan` ignores stopped topics, so use the dry run of `start` for them.
     let (foreseen, printed) = if is_new {
         let rows = planned(&file).await;
         to.daemon = Some(Daemon::start(&file));
@@ -300,7 +301,7 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool;
     done
 }
 
-/// No group stands behind a record of the active log that it has not read.
+/// Asserts that no group has committed past a record of the active log that it has not read.
 async fn assert_nothing_is_skipped(active: &Site, memory: &Memory) {
     let log = active.log(TOPIC).await;
     for (group, _) in GROUPS {
@@ -318,7 +319,7 @@ async fn assert_nothing_is_skipped(active: &Site, memory: &Memory) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn six_failovers_lose_no_record_and_misplace_no_group() {
+async fn six_failovers_in_a_row_lose_no_record_and_no_group_skips_one() {
     let (mut east, mut west) = tokio::join!(
         Site::start("west-to-east", three_brokers("long-east")),
         Site::start("east-to-west", three_brokers("long-west"))
@@ -391,7 +392,7 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
             before_way_back = passive.records("read_uncommitted").await;
         }
         let done = go_back(active, passive, policy).await;
-        // The last source can have died without a record that was not copied.
+        // The last source may have died without any unmirrored record.
         if failover != 6 {
             assert_eq!(done, [failover == 2, failover == 4], "way back {failover}");
         }

@@ -1,5 +1,6 @@
-//! A pair with one file, by the commands of the guide and with only the printed rights: ten
-//! switches, and the death of each cluster.
+//! Sets up a pair (two mirrors in opposite directions) from one configuration file, using the
+//! commands of the guide and only the ACLs that `check --grants` prints. It then moves the topics
+//! ten times, twice by a failover after the active cluster is killed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,7 +22,7 @@ use crate::support::steps::{arrives, end_of, grow, produce};
 
 const NAMES: [&str; 2] = ["east", "west"];
 
-/// Runs a line in a shell. Both results have all that it printed.
+/// Runs a shell command. Both `Ok` and `Err` contain its whole output.
 async fn try_line(directory: &Path, line: &str) -> Result<String, String> {
     let path = format!("{}:{}", directory.display(), std::env::var("PATH").unwrap());
     let mut shell = tokio::process::Command::new("bash");
@@ -50,8 +51,8 @@ async fn run(directory: &Path, line: &str) {
     eprintln!("$ {line}\n{printed}");
 }
 
-/// Waits until `status` has no task, and shows so many topics at the `active` cluster and none at
-/// the other.
+/// Waits until `status` needs no action, and shows this many active topics on `active` and none on
+/// the other cluster.
 async fn until_ready(directory: &Path, active: &str, topics: usize) {
     poll_until("status is green", async || {
         let status: Value =
@@ -137,7 +138,7 @@ async fn set_up(directory: &Path, clusters: &[KafkaCluster; 2]) -> Vec<Daemon> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_file_survives_ten_switches_and_two_deaths() {
+async fn a_pair_with_one_config_file_survives_repeated_switches_and_two_cluster_outages() {
     Box::pin(in_own_network(live)).await;
 }
 

@@ -1,5 +1,5 @@
-//! Two clusters with authorizers and a pair of mirrors between them. Neither truemirror nor the
-//! applications are super users.
+//! A fixture for the switch tests: two clusters with authorizers, and a pair of mirrors between
+//! them, one in each direction. Neither truemirror nor the applications are superusers.
 
 use std::panic::AssertUnwindSafe;
 use std::process::Child;
@@ -22,7 +22,7 @@ use crate::support::security::{PASSWORD, secret_file, with_sasl};
 use crate::support::settings::Settings;
 use crate::support::status::count;
 
-/// The login of the applications, in librdkafka's words.
+/// The credentials of the applications, as librdkafka settings.
 const LOGIN: [(&str, &str); 4] = [
     ("security.protocol", "SASL_PLAINTEXT"),
     ("sasl.mechanism", "PLAIN"),
@@ -32,7 +32,7 @@ const LOGIN: [(&str, &str); 4] = [
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-/// The same login in Java's words.
+/// The same credentials as Java client properties.
 pub(super) fn java_login() -> [String; 3] {
     [
         "security.protocol=SASL_PLAINTEXT".to_owned(),
@@ -41,7 +41,7 @@ pub(super) fn java_login() -> [String; 3] {
     ]
 }
 
-/// The options of a producer that logs in as an application.
+/// The options of a producer that authenticates as an application.
 pub(crate) fn application() -> ProducerOptions {
     let extra = LOGIN.map(|(key, value)| (key.to_owned(), value.to_owned()));
     ProducerOptions {
@@ -50,8 +50,8 @@ pub(crate) fn application() -> ProducerOptions {
     }
 }
 
-/// Applications get no right on the cluster: the hand-over of a fence would take them for
-/// truemirror.
+/// Applications get no permission on the cluster resource. Otherwise the handover of a write fence
+/// would mistake them for truemirror.
 const OF_CLIENTS: [(i8, &str); 3] = [(TOPIC, "*"), (GROUP, "*"), (TRANSACTIONAL_ID, "*")];
 
 async fn allow_all(cluster: &KafkaCluster, user: &str, resources: &[(i8, &str)]) {
@@ -63,7 +63,8 @@ async fn allow_all(cluster: &KafkaCluster, user: &str, resources: &[(i8, &str)])
 }
 
 impl Site {
-    /// A cluster on which truemirror logs in with this protocol and has no rights yet.
+    /// Starts a cluster on which truemirror authenticates with this protocol and has no permissions
+    /// yet.
     async fn guarded(mirror: &'static str, options: ClusterOptions, protocol: &str) -> Self {
         let options = ClusterOptions {
             client_protocol: protocol.into(),
@@ -176,7 +177,8 @@ impl Pair {
         }
     }
 
-    /// Two clusters without TLS on which truemirror has all rights, and the security keys for them.
+    /// Starts two clusters without TLS on which truemirror has all permissions. Also returns the
+    /// security settings for them.
     pub(crate) async fn without_tls(options: impl Fn(&str) -> ClusterOptions) -> (Self, String) {
         let pair = Self::clusters(options, "SASL_PLAINTEXT").await;
         for site in [&pair.active, &pair.passive] {
@@ -200,7 +202,7 @@ impl Pair {
                 .set("mirror.name", to.mirror)
                 .set("mirror.pair", from.mirror)
                 .set("listener.bind", format!("127.0.0.1:{}", free_port()));
-            // Offsets of groups arrive only if the switch copies them.
+            // With this interval, consumer offsets arrive only if the switch syncs them.
             file + "[mirror.groups]\ninterval = \"10m\"\n"
         })
     }

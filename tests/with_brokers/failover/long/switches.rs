@@ -1,5 +1,6 @@
-//! Switches in a row between two clusters of three brokers with TLS, under load, with the rights
-//! that `check` prints. librdkafka and Kafka Streams judge.
+//! Runs several planned switches in a row between two three-broker clusters with TLS, under load,
+//! and with only the ACLs that `check --grants` prints. librdkafka clients and a Kafka Streams
+//! application verify that no record is lost or processed twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -125,7 +126,7 @@ fn options(name: &str, authority: &Authority) -> ClusterOptions {
     )
 }
 
-/// Creates the topics, grants the rights that `check` prints, and starts both mirrors.
+/// Creates the topics, grants the ACLs that `check` prints, and starts both mirrors.
 async fn prepare(pair: &mut Pair, authority: &Authority) {
     let eu = &pair.active.kafka;
     let us = &pair.passive.kafka;
@@ -158,7 +159,7 @@ async fn prepare(pair: &mut Pair, authority: &Authority) {
         std::fs::write(&file, text).unwrap();
         let (code, printed) = check(&file, &["--grants", "--for", "switch"]).await;
         assert_eq!(code, Some(0), "{printed}");
-        // Each command starts a JVM, and both files need many of the same rights.
+        // Skip duplicates: each command starts a JVM, and both files need many of the same ACLs.
         for line in printed.lines().map(|line| format!("{line}\n")) {
             if line.starts_with("kafka-acls.sh ") && !script.contains(&line) {
                 script += &line;
@@ -170,8 +171,8 @@ async fn prepare(pair: &mut Pair, authority: &Authority) {
     pair.mirror(&files, partitions).await;
 }
 
-/// The consumers leave. The producers and the Streams application write until the fence refuses
-/// them.
+/// Stops the consumers and switches. The producers and the Streams application write until the
+/// write fence denies them.
 async fn switch_under_load(pair: &mut Pair, work: &mut Work, round: usize) {
     let begun = Instant::now();
     let starts = plain_ends(&pair.active).await;

@@ -1,12 +1,13 @@
-//! `method = "append"`: fillers in bulk, which the cleaner or a trim removes before the partition
-//! is MIRRORING.
+//! Tests `mirror.fill.method = "append"` for topics with many missing offsets. truemirror occupies
+//! those offsets with batches of placeholder records (*fillers*). Compaction or DeleteRecords must
+//! remove them before the partition becomes MIRRORING.
 
 use super::*;
 use crate::support::kafka::{ConfigOf, shared_pair};
 use crate::support::steps::{trim, wait_config};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cleaner_removes_all_fillers_before_mirroring() {
+async fn compaction_removes_all_fillers_before_the_partition_is_mirroring() {
     let lent = plain_pair().await;
     let topic = unique("old-bulk");
     let log = OldLog::changelog(600);
@@ -32,7 +33,7 @@ async fn the_cleaner_removes_all_fillers_before_mirroring() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gap_that_no_group_reads_gets_no_control_record() {
+async fn expired_offsets_that_no_group_reads_are_filled_without_control_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("old-gap");
     source.create_topic(&topic, 1, 1, &[]).await;

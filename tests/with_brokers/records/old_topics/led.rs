@@ -1,12 +1,14 @@
-//! `method = "takeover"`: truemirror leads the partitions, and the brokers take jumps and holes
-//! from it.
+//! Tests `mirror.fill.method = "takeover"` for topics with many missing offsets. truemirror briefly
+//! joins the destination as a broker and leads the partitions. The real brokers replicate the high
+//! start offsets and the *holes* (offsets without a record) from it, so no placeholder records are
+//! needed.
 
 use super::*;
 use crate::eventually;
 use crate::support::producer::{Producer, ProducerOptions};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_jump_to_their_start_and_keep_their_holes() {
+async fn a_takeover_reproduces_high_start_offsets_and_compaction_holes() {
     let lent = plain_pair().await;
     let events = unique("old-events");
     let changelog = unique("old-changelog");
@@ -27,7 +29,7 @@ async fn logs_jump_to_their_start_and_keep_their_holes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_jumps_over_a_gap() {
+async fn a_takeover_skips_offsets_that_expired_during_an_outage() {
     let lent = plain_pair().await;
     let topic = unique("old-gap");
     let log = OldLog::starting_at(5_000_000_000);
@@ -43,7 +45,7 @@ async fn a_log_jumps_over_a_gap() {
 /// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an
 /// empty batch.
 #[tokio::test(flavor = "multi_thread")]
-async fn markers_and_aborted_records_stay_holes() {
+async fn a_takeover_leaves_the_offsets_of_markers_and_aborted_records_empty() {
     let lent = plain_pair().await;
     let source = lent.source;
     let destination = lent.destination;

@@ -1,5 +1,8 @@
-//! For `tests/run full`: kills, a stop, a cleaner that is off, and a group that reads, each during
-//! the copy of an old topic.
+//! Tests faults during the first copy of an old topic with many missing offsets: kills, a failover,
+//! a disabled log cleaner, and a group that is reading. They run only in `tests/run full`.
+//!
+//! truemirror either appends placeholder records (*fillers*) in a *bulk fill*, or skips the offsets
+//! in a *takeover*, in which it briefly leads the partition as a broker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -91,7 +94,7 @@ async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
         destination.wait_ready().await;
         assert_copied(&lent, events, far).await;
         assert_copied(&lent, changelog, holes).await;
-        // Without a broker or the controller truemirror may go on with control records.
+        // If a broker or the controller was killed, truemirror may fall back to control records.
         if victim == US {
             assert_holes_cost_nothing(&lent, changelog, 2);
         }
@@ -101,7 +104,7 @@ async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_during_turns_lose_nothing_and_leave_no_replica_behind() {
+async fn kills_during_takeovers_lose_nothing_and_leave_no_replica_on_truemirror() {
     copy_with_kills("takeover", FAR, 1_000).await;
 }
 
@@ -111,7 +114,7 @@ async fn kills_during_bulk_fills_lose_nothing_and_show_no_filler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
+async fn a_stop_during_a_bulk_fill_leaves_no_visible_filler() {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -153,7 +156,7 @@ async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
+async fn a_disabled_log_cleaner_is_reported_and_control_records_are_used_instead() {
     let lent = plain_pair().await;
     let source = lent.source;
     let options = ClusterOptions::new("old-no-cleaner").with("log.cleaner.enable", "false");
@@ -172,7 +175,7 @@ async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gap_gets_control_records_until_its_reader_leaves() {
+async fn expired_offsets_are_filled_with_control_records_while_a_group_is_reading() {
     let lent = plain_pair().await;
     let topic = unique("old-read");
     let group = unique("reader");
@@ -225,7 +228,7 @@ async fn lose_a_broker_in_a_turn(lent: &LentPair, topic: &str, brokers: &[i32]) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
+async fn a_broker_that_died_during_a_takeover_blocks_nothing_and_is_not_elected() {
     let lent = three_destinations().await;
     let topic = unique("old-stale");
     let destination = lent.destination;
@@ -253,7 +256,7 @@ async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
+async fn a_broker_that_stays_down_blocks_neither_a_bulk_fill_nor_a_stop() {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -279,7 +282,7 @@ async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
+async fn a_partition_with_only_truemirror_in_its_isr_gets_a_new_leader() {
     let lent = three_destinations().await;
     let topic = unique("old-alone");
     let daemon = lose_a_broker_in_a_turn(&lent, &topic, &[3]).await;
@@ -292,7 +295,7 @@ async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_that_reads_a_copy_waits_for_its_bulk_fill() {
+async fn a_chained_mirror_waits_for_the_upstream_bulk_fill() {
     let lent = plain_pair().await;
     let (_, third) = shared_pair().await;
     let topic = unique("old-chain");

@@ -1,5 +1,7 @@
-//! Topics of an old cluster: logs that start at high offsets, compacted logs that are mostly holes,
-//! and wide gaps. This file has the clusters and the checks of a finished copy.
+//! Tests the first copy of long-lived topics: logs that start at high offsets, compacted logs in
+//! which most offsets have no record (*holes*), and wide ranges of expired records. truemirror must
+//! skip such offsets or occupy them with placeholder records (*fillers*). This file has the shared
+//! setup and the checks of a finished copy.
 
 mod appended;
 mod led;
@@ -73,7 +75,8 @@ fn visible(log: &[SegmentBatch]) -> i64 {
     data.map(|batch| i64::from(batch.count)).sum()
 }
 
-/// No replica has more records than the source, at this moment. The rest would be fillers.
+/// Asserts that no replica currently has more records than the source. Any extra ones would be
+/// fillers.
 fn assert_no_filler(destination: &KafkaCluster, topic: &str, partitions: i32, log: OldLog) {
     for index in 0..partitions {
         for replica in replicas(destination, topic, index, log.start) {
@@ -111,8 +114,8 @@ async fn wait_given_back(destination: &KafkaCluster, topic: &str) {
     destination.wait_in_sync(topic).await;
 }
 
-/// librdkafka reads the same on both sides, every replica has the same records, and lookups by time
-/// find them.
+/// Asserts that librdkafka reads the same records from both clusters, that every replica has them,
+/// and that lookups by timestamp find them.
 async fn assert_copied(lent: &LentPair, topic: &str, log: OldLog) {
     let destination = lent.destination;
     arrives(lent.source, destination, &[topic]).await;

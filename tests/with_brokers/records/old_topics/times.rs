@@ -1,4 +1,5 @@
-//! Applications that rely on the times of records: look-ups behind a prefix and a gap, and
+//! Tests that the placeholder records (*fillers*) with which truemirror occupies missing offsets do
+//! not break features that depend on timestamps: offset lookups by time, and
 //! `min.compaction.lag.ms`.
 
 use std::ops::Range;
@@ -20,7 +21,7 @@ fn timed(numbers: Range<i64>) -> Vec<TestRecord> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn times_are_found_behind_a_prefix_and_behind_a_short_gap() {
+async fn timestamp_lookups_work_after_a_filled_log_start_and_a_short_gap() {
     let (source, destination) = shared_pair().await;
     let topic = unique("timed");
     source.create_topic(&topic, 1, 1, SMALL_SEGMENTS).await;
@@ -41,7 +42,7 @@ async fn times_are_found_behind_a_prefix_and_behind_a_short_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn verify_names_the_copies_that_earlier_versions_made() {
+async fn verify_reports_the_timestamp_defects_in_copies_made_by_earlier_versions() {
     let (source, destination) = shared_pair().await;
     let events = unique("timed-prefix");
     let store = unique("timed-store");
@@ -112,7 +113,7 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bulk_fill_keeps_the_versions_of_the_compaction_lag_and_needs_only_gzip() {
+async fn a_bulk_fill_respects_min_compaction_lag_and_needs_only_gzip() {
     let lent = plain_pair().await;
     let topic = unique("old-versions");
     let log = OldLog::changelog(100);

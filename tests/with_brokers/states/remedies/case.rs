@@ -1,5 +1,5 @@
-//! One topic, its mirror, and the steps of an operator who follows docs/reference/reasons.md. Must
-//! not cause a failure.
+//! A fixture for the remedy tests: one topic, its mirror, and the steps of an operator who follows
+//! `docs/reference/reasons.md` to recover from a failure. The tests cause the failures themselves.
 
 use truemirror_domain::state_topic::state::PartitionState;
 
@@ -35,7 +35,7 @@ pub(super) struct Case {
 }
 
 impl Case {
-    /// Starts a mirror of the topic. `extra` is TOML behind the usual configuration.
+    /// Starts a mirror of the topic. `extra` is TOML that is appended to the usual configuration.
     pub(super) fn start(pair: Pair, topic: &str, extra: &str) -> Self {
         let text = config(&pair.0.bootstrap(), &pair.1.bootstrap(), &[topic], extra);
         Self::configured(pair, topic, &text)
@@ -70,8 +70,8 @@ impl Case {
             }
         })
         .await;
-        // The owner shows a failure a moment before the state topic has it. No operator is as fast
-        // as this test.
+        // The process that copies the partition shows a failure a moment before the state topic has
+        // it. No operator is as fast as this test.
         let is_of_owner = !self.shown.contains("source-topic-recreated");
         if is_of_owner && self.shown.contains("NonRetryable") {
             eventually!(
@@ -117,7 +117,8 @@ impl Case {
         self.recovers().await;
     }
 
-    /// The same after a failure of the whole topic, whose reason stays.
+    /// Like `mirrors_again`, for a failure of the whole topic, whose reason does not change after
+    /// the deletion.
     pub(super) async fn mirrors_again_at_once(&mut self) {
         self.destination.delete_topic(&self.topic).await;
         self.recovers().await;

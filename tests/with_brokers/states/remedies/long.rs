@@ -1,5 +1,6 @@
-//! Each reason of docs/reference/reasons.md, followed to MIRRORING by the steps that it names. Must
-//! not take a step twice, nor a step that neither the reason nor the manual names.
+//! Provokes each failure listed in `docs/reference/reasons.md`, and applies its documented remedy
+//! until the partition is MIRRORING. A test takes each step once, and only steps that the message
+//! or the manual names. To "mirror a topic again" is to delete the copy and run `recover`.
 
 use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;
@@ -32,7 +33,7 @@ const FAIL_AT_GAPS: &str = "[mirror.policy]\non_gap = \"fail\"";
 // ---- the copy differs from the source
 
 #[tokio::test]
-async fn a_destination_that_is_ahead_is_mirrored_again() {
+async fn a_destination_that_is_ahead_is_fixed_by_mirroring_again() {
     let mut case = Case::healthy(shared_pair().await, "").await;
     end(&mut case.daemon).await;
     produce(case.destination, &case.topic, 0, &records(2, 3)).await;
@@ -65,7 +66,7 @@ async fn a_source_that_lost_its_log_is_mirrored_again() {
     case.fails("the source's log was replaced").await;
     case.mirrors_again().await;
 
-    // A broker that cannot compare epochs answers OFFSET_OUT_OF_RANGE.
+    // A broker that cannot compare epochs returns OFFSET_OUT_OF_RANGE.
     let out_of_range = on_fetch_answer(|answer| {
         let topics = answer.responses.iter_mut();
         for partition in topics.flat_map(|topic| &mut topic.partitions) {
@@ -96,7 +97,7 @@ async fn logs_without_a_common_offset_are_mirrored_again() {
 }
 
 #[tokio::test]
-async fn an_open_transaction_is_ended_and_its_records_go_with_the_topic() {
+async fn an_open_transaction_on_the_destination_is_aborted_and_the_topic_mirrored_again() {
     let pair @ (source, destination) = shared_pair().await;
     let topic = filled(source, &[]).await;
     destination.create_topic(&topic, 1, 1, &[]).await;
@@ -110,7 +111,7 @@ async fn an_open_transaction_is_ended_and_its_records_go_with_the_topic() {
     let mut case = Case::start(pair, &topic, "");
     case.fails("holds an open transaction").await;
     producer.abort().await;
-    // The broker writes the marker after its answer.
+    // The broker writes the marker after its response.
     eventually!(
         "the transaction has ended",
         [found = ends(&destination.bootstrap(), &topic, "read_committed").await],
@@ -122,7 +123,7 @@ async fn an_open_transaction_is_ended_and_its_records_go_with_the_topic() {
 }
 
 #[tokio::test]
-async fn recreate_is_switched_on_and_its_obstacle_is_removed() {
+async fn enabling_recreate_repairs_a_diverged_topic_once_its_blocker_is_removed() {
     let extra = "[mirror.fill]\nprefix_limit = 3\n[mirror.policy]\non_divergence = \"fail\"";
     let mut case = Case::healthy(shared_pair().await, extra).await;
     trim(case.destination, &case.topic, 6).await;
@@ -145,7 +146,7 @@ async fn recreate_is_switched_on_and_its_obstacle_is_removed() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_only_the_old_source_has_is_not_taken_for_compaction() {
+async fn a_tombstone_that_only_the_old_source_has_is_not_mistaken_for_compaction() {
     let (old, new) = shared_pair().await;
     let topic = filled(old, &[("cleanup.policy", "compact")]).await;
     let mut forth = Case::start((old, new), &topic, "");
@@ -175,14 +176,14 @@ async fn gap() -> Case {
 }
 
 #[tokio::test]
-async fn a_gap_is_filled() {
+async fn on_gap_fill_recovers_a_partition_with_expired_records() {
     let mut case = gap().await;
     case.set("mirror.policy.on_gap", "fill").await;
     case.recovers().await;
 }
 
 #[tokio::test]
-async fn a_topic_with_a_gap_is_mirrored_again() {
+async fn mirroring_again_recovers_a_partition_with_expired_records() {
     gap().await.mirrors_again().await;
 }
 
@@ -207,19 +208,19 @@ async fn missed_deletions() -> Case {
 }
 
 #[tokio::test]
-async fn missed_deletions_are_accepted() {
+async fn on_gap_fill_recovers_a_partition_that_may_have_missed_tombstones() {
     let mut case = missed_deletions().await;
     case.set("mirror.policy.on_gap", "fill").await;
     case.recovers().await;
 }
 
 #[tokio::test]
-async fn a_topic_with_missed_deletions_is_mirrored_again() {
+async fn mirroring_again_recovers_a_partition_that_may_have_missed_tombstones() {
     missed_deletions().await.mirrors_again().await;
 }
 
 #[tokio::test]
-async fn the_prefix_limit_is_raised() {
+async fn raising_prefix_limit_recovers_a_log_with_a_high_start_offset() {
     let pair @ (source, _) = shared_pair().await;
     let topic = filled(source, &[]).await;
     trim(source, &topic, 4).await;
@@ -229,10 +230,10 @@ async fn the_prefix_limit_is_raised() {
     case.recovers().await;
 }
 
-// ---- a right or a setting is missing
+// ---- a permission or a setting is missing
 
 #[tokio::test]
-async fn rights_at_the_destination_are_granted_one_by_one() {
+async fn granting_each_reported_permission_on_the_destination_resumes_mirroring() {
     // Kafka's numbers.
     let lent = guarded_pair().await;
     let pair @ (source, destination) = (lent.source, lent.destination);
@@ -285,7 +286,7 @@ async fn rights_at_the_destination_are_granted_one_by_one() {
 }
 
 #[tokio::test]
-async fn the_size_limit_of_the_copy_is_raised() {
+async fn raising_max_message_bytes_on_the_copy_recovers_an_oversized_batch() {
     let pair @ (source, destination) = shared_pair().await;
     let topic = filled(source, &[("max.message.bytes", "3000000")]).await;
     let large = TestRecord::new("large", &"x".repeat(2_000_000));
@@ -301,11 +302,11 @@ async fn the_size_limit_of_the_copy_is_raised() {
 }
 
 #[tokio::test]
-async fn a_program_that_changes_configs_back_is_stopped() {
+async fn mirroring_starts_once_another_program_stops_reverting_topic_configs() {
     const DESCRIBE_CONFIGS: i16 = 32;
     let lent = proxied_pair().await;
     let topic = filled(lent.source, &[]).await;
-    // The other program is always faster than the next look.
+    // The other program always reverts the config before truemirror reads it back.
     let name = topic.clone();
     let changed_back = on_answer(move |answer: &mut DescribeConfigsResponse| {
         let results = answer.results.iter_mut();
@@ -329,7 +330,8 @@ async fn a_program_that_changes_configs_back_is_stopped() {
 
 // ---- the log of the source cannot be read
 
-/// A mirror whose source answers with a changed batch at offset 10, and has used up its attempts.
+/// Starts a mirror whose source returns a modified batch at offset 10, and waits until its retries
+/// are exhausted.
 async fn damaged(lent: &LentPair, change: fn(&mut [u8])) -> Case {
     let mut case = Case::healthy((lent.source, lent.destination), "max_attempts = 2").await;
     let changed = on_records_with(b"damaged".to_vec(), u64::MAX, move |answer| {
@@ -352,13 +354,13 @@ async fn damaged(lent: &LentPair, change: fn(&mut [u8])) -> Case {
     case
 }
 
-// Places in a batch.
+// Byte positions in a batch.
 const MAGIC: usize = 16;
 const CRC: usize = 17;
 const ATTRIBUTES: usize = 21;
 
 #[tokio::test]
-async fn a_source_with_damaged_bytes_is_repaired() {
+async fn recover_resumes_after_a_corrupt_source_batch_is_fixed() {
     let lent = proxied_pair().await;
     let mut case = damaged(&lent, |batch| batch[CRC] ^= 1).await;
     case.fails("there is no whole batch").await;
@@ -367,7 +369,7 @@ async fn a_source_with_damaged_bytes_is_repaired() {
 }
 
 #[tokio::test]
-async fn a_source_with_an_unknown_codec_is_repaired() {
+async fn recover_resumes_after_a_source_batch_with_an_unknown_codec_is_fixed() {
     let lent = proxied_pair().await;
     let mut case = damaged(&lent, |batch| {
         batch[ATTRIBUTES + 1] |= 7;
@@ -382,7 +384,7 @@ async fn a_source_with_an_unknown_codec_is_repaired() {
 }
 
 #[tokio::test]
-async fn records_of_an_old_format_expire() {
+async fn recover_resumes_after_records_in_an_old_format_have_expired() {
     let lent = proxied_pair().await;
     let mut case = damaged(&lent, |batch| batch[MAGIC] = 1).await;
     case.fails("mirrors format 2").await;
@@ -391,7 +393,7 @@ async fn records_of_an_old_format_expire() {
 }
 
 #[tokio::test]
-async fn the_memory_limit_is_raised() {
+async fn raising_the_memory_limit_recovers_a_batch_too_large_to_reencode() {
     let pair @ (source, _) = shared_pair().await;
     let topic = filled(source, &[("message.timestamp.type", "LogAppendTime")]).await;
     let options = ProducerOptions::default().codec("zstd");
@@ -407,7 +409,7 @@ async fn the_memory_limit_is_raised() {
     case.mirrors().await;
 }
 
-// ---- the topic or the cluster is another one
+// ---- the topic or the cluster was replaced
 
 #[tokio::test]
 async fn a_deleted_source_topic_returns_and_is_mirrored_again() {
@@ -419,7 +421,8 @@ async fn a_deleted_source_topic_returns_and_is_mirrored_again() {
     case.approves_replacement().await;
 }
 
-/// Replaces the topic between two looks of the process: a longer absence has another reason.
+/// Replaces the topic while the process is frozen. If it saw the topic missing, it would report a
+/// different reason.
 async fn replace_topic(case: &Case, cluster: &KafkaCluster) {
     let pid = case.daemon.pid().unwrap();
     signal(pid, "STOP");
@@ -430,7 +433,7 @@ async fn replace_topic(case: &Case, cluster: &KafkaCluster) {
 }
 
 #[tokio::test]
-async fn a_new_source_topic_is_mirrored_again() {
+async fn a_recreated_source_topic_is_mirrored_again_after_approval() {
     let mut case = Case::healthy(shared_pair().await, "").await;
     replace_topic(&case, case.source).await;
     case.fails("deleted and created again on the source").await;
@@ -438,7 +441,7 @@ async fn a_new_source_topic_is_mirrored_again() {
 }
 
 #[tokio::test]
-async fn a_new_destination_topic_is_mirrored_again() {
+async fn a_recreated_destination_topic_is_fixed_by_mirroring_again() {
     let mut case = Case::healthy(shared_pair().await, "").await;
     replace_topic(&case, case.destination).await;
     case.fails("deleted and created again on the destination")
@@ -457,21 +460,21 @@ async fn wider_destination() -> Case {
 }
 
 #[tokio::test]
-async fn a_wider_destination_topic_is_deleted() {
+async fn deleting_a_destination_topic_with_too_many_partitions_resumes_mirroring() {
     let mut case = wider_destination().await;
     case.destination.delete_topic(&case.topic).await;
     case.mirrors().await;
 }
 
 #[tokio::test]
-async fn the_source_topic_gets_more_partitions() {
+async fn adding_source_partitions_to_match_the_destination_resumes_mirroring() {
     let mut case = wider_destination().await;
     grow(case.source, &case.topic, 5).await;
     case.mirrors().await;
 }
 
 #[tokio::test]
-async fn another_source_cluster_is_confirmed() {
+async fn setting_cluster_id_confirms_a_different_source_cluster() {
     let lent = proxied_pair().await;
     let (other, destination) = shared_pair().await;
     let mut case = Case::healthy((lent.source, destination), "").await;
@@ -490,7 +493,7 @@ async fn another_source_cluster_is_confirmed() {
 }
 
 #[tokio::test]
-async fn a_loop_ends_with_a_stop_of_the_other_direction() {
+async fn stopping_the_other_direction_resolves_a_mirror_loop() {
     let mut forth = Case::healthy(shared_pair().await, "").await;
     let mut back = Case::start((forth.destination, forth.source), &forth.topic, "");
     back.fails("mirror loop").await;
@@ -500,7 +503,7 @@ async fn a_loop_ends_with_a_stop_of_the_other_direction() {
 }
 
 #[tokio::test]
-async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
+async fn a_topic_moves_to_another_mirror_by_excluding_it_and_starting_it() {
     let pair @ (source, destination) = shared_pair().await;
     let topic = filled(source, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
@@ -508,7 +511,7 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
     let mut case = Case::configured(pair, &topic, &text);
     wait_mirrored(&mut case.daemon, &topic, 0).await;
 
-    // The waits of a case look at the first mirror of the file.
+    // The helpers of `Case` watch the first mirror in the file.
     let added = another_mirror("test", &source.bootstrap(), &[&topic]);
     reload(&case.daemon, |file| format!("{added}{file}")).await;
     case.fails("mirrors this topic; exclude it").await;
@@ -520,10 +523,10 @@ async fn a_topic_is_excluded_from_another_mirror_and_started_here() {
     case.mirrors().await;
 }
 
-// ---- the destination lacks a request
+// ---- the destination does not support an API
 
 #[tokio::test]
-async fn a_stop_without_control_records_ends_without_a_fence() {
+async fn a_stop_completes_if_the_destination_does_not_support_write_txn_markers() {
     let lent = proxied_pair().await;
     let proxy = lent.destination.proxy();
     proxy.add(super::without_control_records());

@@ -1,5 +1,6 @@
-//! Checks that the remedies in messages work, and that the messages on which operators move clients
-//! are true. Must not test the copying of records.
+//! Tests that the remedies suggested in failure messages work, and that the messages on which
+//! operators base a failover are accurate. One test also checks that every failure in
+//! `docs/reference/reasons.md` has a test.
 
 mod case;
 mod long;
@@ -21,8 +22,8 @@ use crate::support::raw::{API_VERSIONS, on_answer};
 use crate::support::status::{partition, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end, end_of, produce, restart, start, wait_in};
 
-/// Reasons that tests of other subjects follow: the words, the file, and the beginning of the
-/// test's name.
+/// Failures whose remedies are tested elsewhere: the message text, the file, and the beginning of
+/// the test's name.
 #[rustfmt::skip]
 const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 12] = [
     ("an append was in flight", "brokers/returning_leader", "truemirror_finds_its_late_request"),
@@ -40,7 +41,7 @@ const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 12] = [
 ];
 
 #[test]
-fn every_reason_of_the_manual_has_a_test() {
+fn every_failure_reason_in_the_manual_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |name: &str| std::fs::read_to_string(root.join(name)).unwrap();
     let manual = read("docs/reference/reasons.md");
@@ -81,7 +82,7 @@ async fn a_topic_that_is_deleted_and_recovered_at_once_is_mirrored_again() {
 }
 
 #[tokio::test]
-async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner() {
+async fn a_redeployed_mirror_leaves_the_stopped_topics_of_a_deleted_one_alone() {
     let (source, destination) = shared_pair().await;
     let topic = unique("deleted-and-started");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -95,7 +96,7 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     delete_when_restored(&mut daemon).await;
     daemon.kill();
-    // An application writes to the topic, which is its own by now.
+    // An application now owns the topic and writes to it.
     let end = end_of(destination, &topic).await;
     produce(destination, &topic, 0, &records(2, 7)).await;
     daemon.start_again();
@@ -114,7 +115,7 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
 }
 
 #[tokio::test]
-async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_up_no_stop() {
+async fn an_unresponsive_source_makes_lag_unknown_and_a_destination_blocks_no_shutdown() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -142,12 +143,12 @@ async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_
         partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 50)
     };
     daemon.wait_until("records are on their way", behind).await;
-    // A process that takes too long for it does not end well.
+    // `end` fails if the process takes too long to shut down.
     end(&mut daemon).await;
     destination.proxy().set_mode_of_all(Mode::Pass);
 }
 
-/// Brokers behind this rule do not list WriteTxnMarkers.
+/// With this proxy rule, brokers do not advertise WriteTxnMarkers.
 fn without_control_records() -> Rule {
     const WRITE_TXN_MARKERS: i16 = 27;
     let unlisted = on_answer(|answer: &mut ApiVersionsResponse| {
@@ -173,7 +174,7 @@ async fn a_destination_without_control_records_fails_at_the_first_transaction() 
     case.fails("does not support WriteTxnMarkers").await;
     case.fails("NonRetryable").await;
 
-    // Only new connections learn the requests of a broker.
+    // Only new connections learn which APIs a broker supports.
     destination.proxy().clear();
     restart(&mut case.daemon).await;
     case.fails("does not support WriteTxnMarkers").await;
@@ -181,7 +182,7 @@ async fn a_destination_without_control_records_fails_at_the_first_transaction() 
 }
 
 #[tokio::test]
-async fn check_says_that_a_schema_registry_does_not_start_on_a_copy() {
+async fn check_warns_that_a_schema_registry_cannot_start_on_a_mirrored_topic() {
     let (source, destination) = shared_pair().await;
     let topic = case::filled(source, &[("cleanup.policy", "compact")]).await;
     let file = tempfile::NamedTempFile::new().unwrap();

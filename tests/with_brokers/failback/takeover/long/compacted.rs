@@ -1,4 +1,5 @@
-//! Compacted topics keep the last value of every key, whatever the cleaners have removed.
+//! Tests the truncation of a diverged compacted topic during a failback. Every key must end up with
+//! its latest value, whatever the log cleaners of the two clusters have removed.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ async fn write(cluster: &KafkaCluster, topic: &str, partition: i32, step: i64, k
     producer.produce(topic, partition, &records).await;
 }
 
-/// Waits until the cleaner has left so many records in each replica.
+/// Waits until compaction has left exactly `records` records in each replica.
 async fn wait_cleaned(cluster: &KafkaCluster, topic: &str, partition: i32, records: i32) {
     for broker in cluster.broker_ids() {
         poll_until("the log is cleaned", async || {
@@ -41,7 +42,7 @@ async fn wait_cleaned(cluster: &KafkaCluster, topic: &str, partition: i32, recor
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
+async fn only_a_partition_that_lost_a_value_to_compaction_is_mirrored_from_scratch() {
     let lent = three_sources().await;
     let old = lent.source;
     let new = lent.destination;

@@ -1,5 +1,7 @@
-//! truemirror, a broker or the controller dies at any moment of a takeover. Others write to the
-//! cluster meanwhile.
+//! Kills truemirror, a broker or the controller at random moments of a takeover, while other
+//! clients write to the cluster. In a *takeover*, truemirror briefly joins the cluster as a broker
+//! and leads a partition in order to truncate it. Every partition must become writable again, and
+//! no acknowledged record may be lost.
 
 use futures::future::join_all;
 use rand::rngs::StdRng;
@@ -18,7 +20,8 @@ const RETURNED: &str = "partitions given back";
 
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// truemirror repairs a topic only once by itself, and a kill decides whether a repair has counted.
+/// Approves another repair if one is waiting. truemirror repairs a topic automatically only once,
+/// and the timing of a kill decides whether a repair has counted.
 async fn recover_if_asked(daemon: &mut Daemon, topic: &str) {
     if daemon
         .status()
@@ -29,8 +32,9 @@ async fn recover_if_asked(daemon: &mut Daemon, topic: &str) {
     }
 }
 
-/// Returns at a random moment of the next takeover, with the number of partitions that truemirror
-/// has then. The moment is counted in looks at the cluster, so that it fits fast and slow machines.
+/// Returns at a random moment of the next takeover, with the number of partitions that have a
+/// replica on truemirror. The moment is measured in metadata polls (`looks`), so that it suits both
+/// fast and slow machines.
 async fn moment(
     daemon: &mut Daemon,
     brokers: &KafkaCluster,
@@ -46,7 +50,7 @@ async fn moment(
             .filter(|view| view.replicas.contains(&US))
             .count();
         looks = looks.saturating_sub(u32::from(held > 0));
-        // The first partition goes alone, the others together.
+        // The first partition is taken over alone, and the others together.
         if looks == 0 || daemon.log_lines_with(&[RETURNED]).len() >= returned + 2 {
             return held;
         }
@@ -58,8 +62,7 @@ async fn moment(
     }
 }
 
-/// Waits until each partition has a leader, and waits for no replica of truemirror or of the dead
-/// node.
+/// Waits until each partition has a leader, and neither truemirror nor the dead node is in its ISR.
 async fn wait_writable(brokers: &KafkaCluster, topic: &str, dead: i32) {
     poll_until("all partitions are writable", async || {
         let shown = brokers.partitions(topic).await?;
@@ -98,7 +101,7 @@ async fn assert_rescued(brokers: &KafkaCluster, topic: &str, values: &[String]) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_partition_is_left_behind_and_no_acknowledged_record_is_lost() {
+async fn kills_during_a_takeover_leave_all_partitions_writable_and_lose_no_record() {
     let lent = three_sources().await;
     let source = lent.destination;
     let brokers = lent.source;

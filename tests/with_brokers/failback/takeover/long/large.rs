@@ -1,5 +1,6 @@
-//! The way back of a large topic, with three replicas on both sides. A proxy counts the bytes that
-//! the new source sends.
+//! Tests that the failback of a large topic transfers little more than the new records, because
+//! truemirror truncates the old topic instead of recreating it. Both clusters have three replicas,
+//! and a proxy counts the bytes that the new source sends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
 use crate::support::proxy::{Action, Rule};
 
-/// Writes so many records of 4,000 bytes to each partition, in batches of `batch` records.
+/// Writes `count` records of 4,000 bytes to each partition, in batches of `batch` records.
 async fn fill(cluster: &KafkaCluster, topic: &str, partitions: i32, count: usize, batch: usize) {
     let options = ProducerOptions::default().idempotent().batches_of(batch);
     let producer = Producer::new(&cluster.direct_bootstrap(), &options).await;
@@ -25,7 +26,7 @@ async fn fill(cluster: &KafkaCluster, topic: &str, partitions: i32, count: usize
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() {
+async fn failback_transfers_the_new_records_plus_at_most_two_percent_of_the_topic() {
     let partitions = scaled(3, 50);
     let count = partitions as usize;
     let options = |name| {

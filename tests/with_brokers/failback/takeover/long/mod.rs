@@ -1,5 +1,6 @@
-//! For `tests/run full`: takeovers with clusters of their own, compacted topics, and processes that
-//! die.
+//! The slow takeover tests, for `tests/run full`: with dedicated clusters, compacted topics and
+//! killed processes. In a *takeover*, truemirror briefly joins a cluster as a broker in order to
+//! truncate a log.
 
 mod compacted;
 mod kills;
@@ -28,7 +29,8 @@ const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
 /// truemirror is unfenced and in sync at this request.
 const ELECT_LEADERS: i16 = 43;
 
-/// A new topic with five records on every broker, and the cut that removes them.
+/// Creates a topic with five records on every broker. Returns its name and the truncation that
+/// removes them.
 async fn five_records(brokers: &KafkaCluster, cluster: &Cluster) -> (String, Vec<Cut>) {
     let topic = unique("cut");
     let all = brokers.broker_ids().len() as i16;
@@ -38,7 +40,7 @@ async fn five_records(brokers: &KafkaCluster, cluster: &Cluster) -> (String, Vec
     (topic, cuts)
 }
 
-/// Drives `work` until its next request of this API is in the proxy. The proxy stands still until
+/// Drives `work` until its next request with this API key reaches the proxy. The proxy blocks until
 /// the returned sender is dropped.
 async fn hold_at(
     brokers: &KafkaCluster,
@@ -63,7 +65,7 @@ async fn hold_at(
 
 /// Brokers convert the name to upper case, and find a leader only by that name.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_listener_of_the_brokers_can_be_named_in_lower_case() {
+async fn a_takeover_works_with_a_lower_case_inter_broker_listener_name() {
     let options = KafkaOptions::new("takeover-case").with("inter.broker.listener.name", "internal");
     let brokers = &KafkaCluster::start(options).await;
     let (cluster, takeover) = takeover(brokers);
@@ -73,7 +75,7 @@ async fn the_listener_of_the_brokers_can_be_named_in_lower_case() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_that_cannot_cordon_directories_do_it_too() {
+async fn a_takeover_works_with_brokers_that_cannot_cordon_log_directories() {
     let options = KafkaOptions {
         kafka_version: "4.0.0".into(),
         ..KafkaOptions::three_brokers("takeover-old")
@@ -150,7 +152,7 @@ async fn the_way_back_after_a_failover_copies_only_the_difference() {
     for (partition, end) in ends {
         assert_replicas_end_at(old, &topic, partition, end).await;
     }
-    // The batches from before are the old ones, with their producer and their leader epoch.
+    // The earlier batches were not rewritten: they keep their producer id and leader epoch.
     let found = batches(old, &topic, 0).await;
     let kept = first.iter().filter(|batch| batch.last_offset < 3_000);
     for (kept, found) in kept.zip(&found) {

@@ -1,4 +1,5 @@
-//! Measures how long the clients of a live cluster wait during a takeover.
+//! Measures how long the clients of a live cluster wait during a *takeover*, in which truemirror
+//! briefly joins the cluster as a broker and leads a partition in order to truncate it.
 
 use std::cell::Cell;
 
@@ -61,7 +62,7 @@ impl<'t> Clients<'t> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_wait_for_a_moment_and_miss_no_new_record() {
+async fn clients_pause_during_a_takeover_but_miss_no_new_record() {
     let lent = three_sources().await;
     let brokers = lent.source;
     let topic = unique("pauses");

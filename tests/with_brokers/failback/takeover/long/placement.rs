@@ -1,5 +1,6 @@
-//! Somebody creates topics while truemirror is a broker. None of their replicas may stay on
-//! truemirror.
+//! Tests topics that are created during a *takeover*, while truemirror is briefly registered as a
+//! broker in order to truncate a log. The controller may place replicas on truemirror, and none of
+//! them may stay there.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
@@ -17,8 +18,9 @@ async fn replicas(brokers: &KafkaCluster, topic: &str) -> Vec<Vec<i32>> {
     shown.into_values().map(|view| view.replicas).collect()
 }
 
-/// Lets the controller place a new topic. Does not wait for its leaders, because a request of the
-/// takeover is held meanwhile. Returns the name, and whether truemirror has got a replica.
+/// Creates a topic and lets the controller place its replicas. Does not wait for leaders, because
+/// the proxy is blocking a takeover request. Returns the name, and whether truemirror received a
+/// replica.
 async fn place(brokers: &KafkaCluster, partitions: i32, factor: i16) -> (String, bool) {
     let name = unique("placed");
     let topic = CreatableTopic::default()
@@ -36,8 +38,8 @@ async fn place(brokers: &KafkaCluster, partitions: i32, factor: i16) -> (String,
 
 /// Each partition has a leader, and a replica on each real broker and on no other.
 async fn assert_on_real_brokers(brokers: &KafkaCluster, topic: &str) {
-    // A broker can show the end of a move later than the broker that truemirror has asked. Brokers
-    // show changes in order.
+    // A broker can show a completed reassignment later than the broker that truemirror asked.
+    // Brokers apply metadata changes in order.
     brokers.wait_unfenced().await;
     for mut found in replicas(brokers, topic).await {
         found.sort_unstable();
@@ -48,7 +50,7 @@ async fn assert_on_real_brokers(brokers: &KafkaCluster, topic: &str) {
 
 /// The controller accepts a heartbeat with cordoned directories, and ignores them.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_that_is_not_finalized_cannot_cordon() {
+async fn replicas_are_moved_off_truemirror_if_an_unfinalized_upgrade_prevents_cordoning() {
     let options = KafkaOptions {
         release_version: Some("4.2"),
         ..KafkaOptions::version("takeover-unfinalized", "4.4.0").proxied()
@@ -68,9 +70,10 @@ async fn an_upgrade_that_is_not_finalized_cannot_cordon() {
     assert_replicas_end_at(brokers, &topic, 0, 0).await;
 }
 
-/// The controller takes the fenced broker of a rack before the second broker of another rack.
+/// The controller prefers a rack's only broker, even if it is fenced, to the second broker of
+/// another rack.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fenced_broker_gets_replicas_too() {
+async fn replicas_placed_on_truemirror_while_it_is_fenced_are_moved_to_real_brokers() {
     let options = KafkaOptions {
         brokers: 3,
         racks: &["small", "large", "large"],
@@ -93,8 +96,8 @@ async fn a_fenced_broker_gets_replicas_too() {
     assert_on_real_brokers(brokers, &wide).await;
     assert_replicas_end_at(brokers, &topic, 0, 0).await;
 
-    // A process that dies stays registered. The next takeover moves the replicas that it has got
-    // since.
+    // A process that dies stays registered. The next takeover moves the replicas that it has
+    // received since.
     let (topic, cuts) = five_records(brokers, &cluster).await;
     let dying = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     drop(hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, dying).await);

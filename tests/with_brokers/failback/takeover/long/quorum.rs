@@ -1,4 +1,6 @@
-//! The active one of three controllers dies or freezes in the middle of a takeover.
+//! Kills or freezes the active controller of a three-node quorum during a *takeover*, in which
+//! truemirror briefly joins the cluster as a broker to truncate a log. No broker registration or
+//! replica of truemirror may remain afterwards.
 
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
 use truemirror_takeover::TakeoverError;
@@ -12,9 +14,9 @@ const UNREGISTER_BROKER: i16 = 64;
 const NOT_CONTROLLER: i16 = 41;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
 
-/// Returns the active controller, when all others but `absent` know that they are not. Fails if
-/// truemirror is registered there. Unlike the metadata of a broker, the response of the controller
-/// is never late.
+/// Returns the active controller, once all others except `absent` respond with NOT_CONTROLLER.
+/// Fails if truemirror is still registered. Unlike a broker's metadata, the controller's response
+/// is never stale.
 async fn active_without_us(brokers: &KafkaCluster, absent: Option<i32>) -> i32 {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(US));
     poll_until("one controller is active", async || {
@@ -46,8 +48,8 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
         controllers: 3,
         ..KafkaOptions::new("takeover-quorum").proxied()
     };
-    // A broker waits so long for a frozen controller before it forwards a request to the next. That
-    // is longer than truemirror waits.
+    // A broker waits this long for a frozen controller before it forwards a request to the next
+    // one. That is longer than truemirror's timeout.
     let options = options
         .with("controller.socket.timeout.ms", "12000")
         .with("broker.session.timeout.ms", "60000");
@@ -73,7 +75,7 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
         let is_refused = matches!(outcome, Err(TakeoverError::Refused(_)));
         assert!(!is_refused, "{outcome:?}");
         active_without_us(brokers, Some(active)).await;
-        // The daemon retries in the same way. The old controller is still away.
+        // The daemon retries in the same way. The old controller is still down.
         poll_until("the log is cut", async || {
             let healed = takeover.heal(&[topic.as_str().into()]).await;
             healed.map_err(|error| error.to_string())?;

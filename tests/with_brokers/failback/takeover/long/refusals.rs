@@ -1,4 +1,5 @@
-//! Clusters on which a takeover would be unsafe. truemirror names the obstacle and removes nothing.
+//! Tests clusters on which a *takeover* (truemirror briefly joining as a broker to truncate a log)
+//! would be unsafe. truemirror must report the blocker and remove nothing.
 
 use super::*;
 use crate::eventually;
@@ -10,7 +11,8 @@ use crate::support::settings::Settings;
 use crate::support::status::wait_failed;
 use crate::support::steps::end_of;
 
-/// A new topic that differs from its source stays FAILED with these words, and keeps its records.
+/// Asserts that a new, diverged topic stays FAILED with `words` in its reason, and keeps its
+/// records.
 async fn refuses(brokers: &KafkaCluster, configure: impl Fn(String) -> String, words: &str) {
     let (source, _) = shared_pair().await;
     let topic = unique("cut-refused");
@@ -24,7 +26,7 @@ async fn refuses(brokers: &KafkaCluster, configure: impl Fn(String) -> String, w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zookeeper() {
+async fn a_takeover_is_blocked_on_a_zookeeper_cluster() {
     let options = KafkaOptions::version("takeover-zookeeper", "2.8.2").with_zookeeper();
     refuses(
         &KafkaCluster::start(options).await,
@@ -35,12 +37,12 @@ async fn zookeeper() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_right_and_a_shared_listener() {
+async fn a_takeover_is_blocked_by_a_missing_permission_or_a_shared_listener() {
     let options = KafkaOptions {
         client_protocol: "SASL_PLAINTEXT".into(),
         ..KafkaOptions::version("takeover-shared", "4.0.0")
     };
-    // The listener with a login goes to the controller, so clients and brokers share the other
+    // The SASL listener is given to the controller, so clients and brokers share the other
     // listener.
     let options = with_sasl(options)
         .with("controller.listener.names", "CONTROLLER,CLIENT")
@@ -74,7 +76,7 @@ async fn a_missing_right_and_a_shared_listener() {
 /// Brokers list only the topics that a user may describe, so truemirror would not find its replicas
 /// in other topics.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_who_cannot_describe_all_topics() {
+async fn a_takeover_requires_permission_to_describe_all_topics() {
     const JOINS: &str = "truemirror can join the cluster";
     let lent = acls::guarded_pair().await;
     let brokers = lent.destination;
@@ -105,7 +107,7 @@ async fn a_user_who_cannot_describe_all_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_offline_replica_and_a_reassignment() {
+async fn a_takeover_is_blocked_by_an_offline_replica_or_a_reassignment() {
     let lent = three_sources().await;
     let brokers = lent.source;
     let offline = unique("cut-offline");

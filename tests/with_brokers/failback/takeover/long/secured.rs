@@ -1,4 +1,6 @@
-//! Brokers that use TLS or a login among themselves fetch from truemirror.
+//! Tests takeovers on clusters whose inter-broker listener uses TLS or SASL. In a *takeover*,
+//! truemirror briefly joins the cluster as a broker and leads a partition in order to truncate it,
+//! so the real brokers must be able to authenticate and fetch from it.
 
 use super::*;
 use crate::commands::init::with_own_names;
@@ -9,7 +11,8 @@ use crate::support::settings::Settings;
 use crate::support::status::wait_failed;
 use crate::support::steps::{end_of, reconfigure};
 
-/// One broker whose listener for brokers is secured. It is the follower while truemirror leads.
+/// Starts one broker with a secured inter-broker listener. It is the follower while truemirror
+/// leads.
 async fn broker(protocol: &str, mechanism: &str, authority: &Authority) -> KafkaCluster {
     let module = match mechanism {
         "PLAIN" => "plain.PlainLoginModule",
@@ -34,7 +37,8 @@ async fn broker(protocol: &str, mechanism: &str, authority: &Authority) -> Kafka
     KafkaCluster::start(options).await
 }
 
-/// A wrong certificate or password removes nothing and gives a reason. The right one cuts the log.
+/// With a wrong certificate or password, nothing is removed and the reason is reported. With the
+/// right ones, the log is truncated.
 async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
     let (source, _) = shared_pair().await;
     let authority = Authority::new("brokers");
@@ -80,12 +84,12 @@ async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_certificates() {
+async fn a_takeover_works_with_mutual_tls_between_brokers() {
     cut_behind("SSL", "PLAIN", "correct [destination.takeover.tls]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_tls_and_scram() {
+async fn a_takeover_works_with_tls_and_scram_between_brokers() {
     cut_behind(
         "SASL_SSL",
         "SCRAM-SHA-512",
@@ -95,7 +99,7 @@ async fn with_tls_and_scram() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_a_plain_login() {
+async fn a_takeover_works_with_sasl_plain_between_brokers() {
     cut_behind(
         "SASL_PLAINTEXT",
         "PLAIN",
@@ -105,7 +109,7 @@ async fn with_a_plain_login() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn init_names_the_missing_keys_and_its_table_cuts_a_log() {
+async fn init_reports_missing_takeover_settings_and_writes_a_config_that_can_truncate() {
     let (source, _) = shared_pair().await;
     let authority = Authority::new("brokers");
     let brokers = &broker("SASL_SSL", "SCRAM-SHA-512", &authority).await;

@@ -1,4 +1,5 @@
-//! Topics with tiered storage: truemirror cuts a log only behind its last uploaded offset.
+//! Tests the repair of diverged topics with tiered storage. truemirror truncates a log only after
+//! the last offset that was uploaded to remote storage.
 
 use super::*;
 use crate::eventually;
@@ -7,7 +8,7 @@ use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::tiered::tiered_broker;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_records_behind_the_last_upload_are_removed() {
+async fn truncation_removes_only_records_after_the_last_uploaded_offset() {
     let remote = tempfile::tempdir().unwrap();
     let options = tiered_broker("takeover-tiered", remote.path());
     let brokers = &KafkaCluster::start(options).await;
