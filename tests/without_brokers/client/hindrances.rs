@@ -1,4 +1,6 @@
-//! A cluster that lives is not silent, although a login or a quota is in the way.
+//! Tests that a live cluster is not reported as unreachable when a quota throttles a connection or
+//! Kerberos authentication hangs. Otherwise an operator might fail over needlessly. The client must
+//! report the real cause instead.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,8 +21,8 @@ use crate::eventually;
 use crate::support::fake_broker::{FakeBroker, Reply, answer_metadata, metadata};
 use crate::support::{HANG, poll_until};
 
-/// A cluster of one broker, which mutes each connection that creates topics for an hour. It says
-/// nothing while `is_silent` is set.
+/// A cluster of one broker, which throttles each connection that creates topics for an hour. It
+/// does not respond at all while `is_silent` is set.
 async fn cluster_with_quota(is_silent: Arc<AtomicBool>) -> (Cluster, FakeBroker) {
     let listing = Arc::new(Mutex::new(MetadataResponse::default()));
     let answered = Arc::clone(&listing);
@@ -51,7 +53,7 @@ async fn until_sign_of_life(contact: &Contact) {
 }
 
 #[tokio::test]
-async fn a_muted_connection_holds_up_no_metadata_and_hides_neither_life_nor_death() {
+async fn a_throttled_connection_blocks_neither_metadata_nor_liveness_detection() {
     let is_silent = Arc::new(AtomicBool::new(false));
     let (cluster, _broker) = cluster_with_quota(Arc::clone(&is_silent)).await;
     let contact = Contact::of("m", &cluster);
@@ -77,7 +79,7 @@ async fn a_muted_connection_holds_up_no_metadata_and_hides_neither_life_nor_deat
 }
 
 #[tokio::test]
-async fn a_muted_connection_for_metadata_is_named() {
+async fn a_throttled_metadata_connection_is_reported_as_throttled() {
     let (cluster, _broker) = cluster_with_quota(Arc::default()).await;
     let control = cluster.any(Lane::Control).await.unwrap();
     let creation = CreateTopicsRequest::default();
@@ -97,7 +99,7 @@ fn recorded_keytab() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_silent_kdc_is_named_and_its_cluster_counts_as_alive() {
+async fn an_unresponsive_kdc_is_reported_and_the_cluster_still_counts_as_alive() {
     let kdc = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let kdc_address = kdc.local_addr().unwrap().to_string();
     let keytab = tempfile::NamedTempFile::new().unwrap();

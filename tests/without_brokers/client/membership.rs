@@ -1,5 +1,6 @@
-//! One member of the group against a coordinator that says what a test wants. Must not need a real
-//! broker.
+//! Tests how a truemirror process joins and stays in its Kafka group, against a fake coordinator
+//! that injects errors. A member *may decide* about its partitions only while its lease, which
+//! successful heartbeats renew, is valid.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -28,10 +29,10 @@ use truemirror_wire::schema::Request;
 use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
 use crate::support::poll_until;
 
-/// Long enough for a machine that has other things to do: a heartbeat that is answered within a
-/// quarter of it is no failure.
+/// Long enough for a busy machine: a heartbeat succeeds if its response arrives within a quarter of
+/// this.
 const SESSION: Duration = Duration::from_secs(9);
-/// From heartbeat to heartbeat.
+/// The heartbeat interval.
 const PACE: Duration = Duration::from_secs(1);
 
 /// The fault that the next request of an API gets.
@@ -51,7 +52,7 @@ struct Fake {
     asked: Vec<(&'static str, Instant)>,
     /// Member id, claims and generation of each JoinGroup.
     joins: Vec<(String, usize, i32)>,
-    /// While true, a JoinGroup is not answered and heartbeats are told of a rebalance.
+    /// While true, JoinGroup gets no response and heartbeats get REBALANCE_IN_PROGRESS.
     rebalancing: bool,
     mute: bool,
 }
@@ -272,7 +273,7 @@ const LEAVE: i16 = LeaveGroupRequest::API_KEY;
 const BEAT: i16 = HeartbeatRequest::API_KEY;
 
 #[tokio::test]
-async fn a_member_comes_in_through_every_obstacle() {
+async fn a_member_joins_despite_every_retriable_error() {
     let cases = [
         (
             "a coordinator that is not elected",
@@ -333,7 +334,7 @@ async fn a_member_comes_in_through_every_obstacle() {
 }
 
 #[tokio::test]
-async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
+async fn heartbeats_keep_their_interval_and_each_error_leads_back_into_the_group() {
     // Each case: the heartbeat's fault, the member id of the next join, and whether the member
     // could decide throughout.
     let cases = [
@@ -358,7 +359,7 @@ async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
         (Fate::Cut, None, true),
     ];
     let case = |(fate, member_id, keeps_right): (Fate, Option<&'static str>, bool)| async move {
-        // Without the right, it is long enough without an answer for that to be seen.
+        // If the lease is to be lost, leave the next JoinGroup pending long enough to observe that.
         let mut fates = vec![(BEAT, fate), (JOIN, Fate::Code(ErrorCode::NONE))];
         fates.extend((!keeps_right).then_some((JOIN, Fate::Silence)));
         let begin = Instant::now();
@@ -405,7 +406,7 @@ async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
 }
 
 #[tokio::test]
-async fn who_waits_for_others_to_join_keeps_its_right_and_gives_up_a_mute_coordinator() {
+async fn the_lease_survives_a_long_rebalance_but_not_an_unresponsive_coordinator() {
     let member = Member::start(&[]).await;
     member.settled(1).await;
     member.fake().rebalancing = true;
@@ -413,7 +414,7 @@ async fn who_waits_for_others_to_join_keeps_its_right_and_gives_up_a_mute_coordi
         .until("it joins", |fake, _| fake.joins.len() == 2)
         .await;
     let begin = Instant::now();
-    // Far longer than the right lasts without a word.
+    // This is far longer than the lease lasts without a heartbeat.
     member
         .until("heartbeats while it waits", |fake, handle| {
             assert!(handle.lease().may_decide());
@@ -445,7 +446,7 @@ async fn who_waits_for_others_to_join_keeps_its_right_and_gives_up_a_mute_coordi
 }
 
 #[tokio::test]
-async fn an_ordinary_stop_keeps_the_place_and_leaving_takes_it_out() {
+async fn a_normal_shutdown_keeps_the_membership_and_leaving_sends_leave_group() {
     for leaves in [false, true] {
         let moves = Fate::Code(ErrorCode::NOT_COORDINATOR);
         let mut member = Member::start(&[(LEAVE, moves)]).await;

@@ -1,4 +1,4 @@
-//! The Kafka client against fake brokers.
+//! Tests truemirror's Kafka client against fake brokers.
 
 mod hindrances;
 mod membership;

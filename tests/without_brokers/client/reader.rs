@@ -1,5 +1,5 @@
-//! The reader of visible records against brokers of bad will and bad luck. Must not need a real
-//! broker.
+//! Tests `VisibleReader`, which reads the records that a consumer would see, against fake brokers
+//! that return errors, corrupt or partial batches, and empty responses.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,7 +46,7 @@ enum Said {
     /// These bytes, with the watermark.
     Records(Bytes, i64),
     Error(ErrorCode),
-    /// An answer without any partition, as a broker gives it when it throttles.
+    /// A response without any partition, which a broker sends when it throttles.
     Nothing,
     Closes,
 }
@@ -137,7 +137,7 @@ async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadErr
 }
 
 #[tokio::test]
-async fn setbacks_cost_time_and_no_record() {
+async fn transient_fetch_errors_are_retried_without_losing_a_record() {
     let good = |base_offset| Said::Records(batch(base_offset), 20);
     let cut = |length: usize| Said::Records(batch(0).slice(..length), 20);
     let bad = || Said::Records(damaged(BytesMut::from(&batch(10)[..])), 20);
@@ -234,7 +234,7 @@ async fn setbacks_cost_time_and_no_record() {
 }
 
 #[tokio::test]
-async fn what_does_not_get_better_is_given_up() {
+async fn the_reader_gives_up_on_persistent_errors() {
     let bad = || Said::Records(damaged(BytesMut::from(&batch(0)[..])), 20);
     let (found, log) = read(vec![bad(), bad(), bad(), bad()], ID).await;
     assert!(matches!(found, Err(ReadError::Batch { .. })), "{found:?}");

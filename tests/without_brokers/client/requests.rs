@@ -1,4 +1,6 @@
-//! The Kafka client against brokers of bad will and bad luck. Must not need a real broker.
+//! Tests truemirror's Kafka client against fake brokers that are slow, disconnect, change address
+//! or send malformed responses. The first half tests a single `Connection`, and the second half
+//! `Cluster`, which manages connections and metadata.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
@@ -52,10 +54,10 @@ use crate::support::fake_broker::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Of real time, which goes by while a machine stands still.
+/// A timeout in real time, long enough for a machine that stalls.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A connection over an in-memory pipe to a broker that answers by `script`.
+/// Opens a connection over an in-memory pipe to a fake broker that responds according to `script`.
 async fn connected<F>(script: F) -> (Connection, JoinSet<()>)
 where
     F: FnMut(&Asked) -> Option<Reply> + Send + 'static,
@@ -81,7 +83,7 @@ fn offsets_answer(throttle_time_ms: i32) -> ListOffsetsResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_leave_in_the_order_of_calls_and_answers_find_their_callers() {
+async fn requests_are_sent_in_call_order_and_responses_reach_their_callers() {
     let (connection, _broker) = connected(|asked| {
         let request: ListOffsetsRequest = asked.is::<ListOffsetsRequest>().then(|| asked.body())?;
         Some(asked.answer::<ListOffsetsRequest>(&offsets_answer(-request.replica_id.0)))
@@ -130,7 +132,7 @@ impl<R> Drop for Watched<R> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_at_the_end_of_a_connection_gets_the_reason_of_the_end() {
+async fn a_request_on_a_closing_connection_fails_with_the_close_reason() {
     let (ours, theirs) = tokio::io::duplex(64 * 1024);
     let mut broker = JoinSet::new();
     broker.spawn(serve(theirs, |_| None));
@@ -157,7 +159,7 @@ async fn a_request_at_the_end_of_a_connection_gets_the_reason_of_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missed_deadline_poisons_the_connection_and_wakes_everybody() {
+async fn a_request_timeout_closes_the_connection_and_fails_all_pending_requests() {
     let (connection, _broker) = connected(|_| None).await;
     let started = Instant::now();
     let long = connection.enqueue(&ListOffsetsRequest::default(), 60 * SECOND);
@@ -181,7 +183,7 @@ async fn a_missed_deadline_poisons_the_connection_and_wakes_everybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_is_given_up_leaves_the_connection_whole() {
+async fn dropping_a_pending_request_leaves_the_connection_usable() {
     let (connection, _broker) = connected(|asked| {
         asked
             .is::<ListOffsetsRequest>()
@@ -198,7 +200,7 @@ async fn a_request_that_is_given_up_leaves_the_connection_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_belongs_to_no_request_ends_the_connection() {
+async fn a_response_with_an_unknown_correlation_id_closes_the_connection() {
     let (connection, _broker) = connected(|asked| {
         (!asked.is::<ApiVersionsRequest>())
             .then(|| Reply::Bytes(Bytes::from_static(&[0, 0, 0, 4, 0, 0, 0, 99])))
@@ -215,7 +217,7 @@ async fn an_answer_that_belongs_to_no_request_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broker_that_does_not_know_our_api_versions_is_asked_again_on_the_same_connection() {
+async fn an_unsupported_api_versions_request_is_retried_on_the_same_connection() {
     let range = |max_version| ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
         api_keys: vec![ApiVersion {
@@ -288,7 +290,7 @@ async fn an_api_without_a_common_version_is_an_error_with_both_ranges() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lying_lengths_end_the_connection_without_sizing_anything() {
+async fn bogus_frame_lengths_close_the_connection_without_a_large_allocation() {
     for (length, refused_at_once) in [(-1_i32, true), (i32::MAX, true), (9_999_999, false)] {
         let (connection, _broker) = connected(move |asked| {
             (!asked.is::<ApiVersionsRequest>())
@@ -306,7 +308,7 @@ async fn lying_lengths_end_the_connection_without_sizing_anything() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_cannot_be_read_fails_its_request_only() {
+async fn an_undecodable_response_fails_only_its_own_request() {
     let answers = AtomicUsize::new(0);
     let (connection, _broker) = connected(move |asked| {
         if asked.is::<ApiVersionsRequest>() {
@@ -339,7 +341,7 @@ async fn an_answer_that_cannot_be_read_fails_its_request_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn null_records_empty_records_and_large_ones_arrive_as_they_were_sent() {
+async fn null_empty_and_large_record_sets_are_received_unchanged() {
     let sent = [
         None,
         Some(Bytes::new()),
@@ -377,7 +379,7 @@ async fn null_records_empty_records_and_large_ones_arrive_as_they_were_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_throttle_time_delays_the_next_send_and_is_no_time_out() {
+async fn throttling_delays_the_next_request_without_causing_a_timeout() {
     let times = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&times);
     let (connection, _broker) = connected(move |asked| {
@@ -408,7 +410,7 @@ async fn a_throttle_time_delays_the_next_send_and_is_no_time_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_close_is_no_fault_and_a_close_under_way_is_an_unknown_outcome() {
+async fn an_idle_close_is_harmless_but_a_close_in_flight_is_an_unknown_outcome() {
     let (connection, broker) =
         connected(|asked| (!asked.is::<ApiVersionsRequest>()).then_some(Reply::Close)).await;
     let error = connection
@@ -430,7 +432,7 @@ async fn an_idle_close_is_no_fault_and_a_close_under_way_is_an_unknown_outcome()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_produce_without_an_answer_is_not_sent() {
+async fn a_produce_request_with_acks_0_is_not_sent() {
     let (connection, _broker) = connected(|_| None).await;
     let error = connection
         .enqueue_produce(&ProduceRequest::default(), SECOND)
@@ -439,7 +441,7 @@ async fn a_produce_without_an_answer_is_not_sent() {
 }
 
 #[tokio::test]
-async fn the_last_handle_closes_the_connection() {
+async fn dropping_the_last_handle_closes_the_connection() {
     let (connection, mut broker) = connected(|_| None).await;
     drop(connection.clone());
     assert!(connection.is_usable());
@@ -471,7 +473,7 @@ async fn scripted(response: &Arc<Mutex<MetadataResponse>>) -> FakeBroker {
     FakeBroker::start(script).await
 }
 
-/// A cluster whose broker 1 answers and whose broker 2 is mute.
+/// A cluster whose broker 1 responds and whose broker 2 does not.
 async fn half_mute(deadline: Duration) -> (Cluster, [FakeBroker; 2]) {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let well = scripted(&answer).await;
@@ -492,7 +494,7 @@ async fn half_mute(deadline: Duration) -> (Cluster, [FakeBroker; 2]) {
 }
 
 #[tokio::test]
-async fn callers_of_a_mute_broker_share_one_attempt_and_its_deadline() {
+async fn callers_of_an_unresponsive_broker_share_one_connection_attempt() {
     let (cluster, [_well, mute]) = half_mute(PATIENCE).await;
     let started = Instant::now();
     let connect = || cluster.broker(BrokerId(2), Lane::Produce(0));
@@ -505,7 +507,7 @@ async fn callers_of_a_mute_broker_share_one_attempt_and_its_deadline() {
 }
 
 #[tokio::test]
-async fn a_mute_broker_delays_no_call_to_another_broker() {
+async fn an_unresponsive_broker_delays_no_request_to_another_broker() {
     let (cluster, _brokers) = half_mute(2 * HANG).await;
     let well_calls = async {
         let connection = cluster.broker(BrokerId(1), Lane::Produce(0)).await.unwrap();
@@ -543,7 +545,7 @@ async fn a_broken_connection_is_replaced_at_the_next_use() {
 }
 
 #[tokio::test]
-async fn a_lost_fetch_session_is_no_answer_and_a_new_one_is_begun() {
+async fn a_lost_fetch_session_is_retried_with_a_full_fetch() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let brokers = Arc::clone(&answer);
     let requests = AtomicUsize::new(0);
@@ -600,7 +602,8 @@ async fn a_lost_fetch_session_is_no_answer_and_a_new_one_is_begun() {
         fetcher = back;
         answers.push(outcome.map(|outcome| outcome.partitions.len()));
     }
-    // The second is refused as well where a full request is.
+    // The second fetch recovers with a full request. The third fails, because its full request is
+    // rejected too.
     assert!(
         matches!(&*answers, [Ok(1), Ok(1), Err(FetchError::Refused { .. })]),
         "{answers:?}"
@@ -624,7 +627,7 @@ async fn a_new_address_of_a_broker_replaces_the_old_connection() {
 }
 
 #[tokio::test]
-async fn another_cluster_under_a_known_address_is_refused_and_not_used() {
+async fn a_different_cluster_id_at_a_known_address_is_rejected() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let broker = scripted(&answer).await;
     *answer.lock().unwrap() = metadata("first", &[(1, broker.address)], "t", &[1]);
@@ -649,7 +652,7 @@ async fn another_cluster_under_a_known_address_is_refused_and_not_used() {
 }
 
 #[tokio::test]
-async fn another_cluster_under_an_advertised_address_is_refused() {
+async fn a_different_cluster_id_at_an_advertised_address_is_rejected() {
     let theirs = Arc::new(Mutex::new(metadata("second", &[], "t", &[])));
     let stranger = scripted(&theirs).await;
     let ours = metadata("first", &[(1, stranger.address)], "t", &[1]);
@@ -662,7 +665,7 @@ async fn another_cluster_under_an_advertised_address_is_refused() {
 }
 
 #[tokio::test]
-async fn when_all_known_addresses_are_dead_the_bootstrap_name_is_resolved_anew() {
+async fn the_bootstrap_name_is_resolved_again_when_all_known_brokers_are_unreachable() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let old = scripted(&answer).await;
     *answer.lock().unwrap() = metadata("c", &[(1, old.address)], "t", &[1]);
@@ -674,7 +677,7 @@ async fn when_all_known_addresses_are_dead_the_bootstrap_name_is_resolved_anew()
             Ok(ip) => SocketAddr::new(ip, port),
             Err(_) => *resolved.lock().unwrap(),
         };
-        // A dead address in front: all addresses of a name are tried.
+        // Put a dead address first, to check that all addresses of a name are tried.
         let dead = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
         Box::pin(async move { Ok(vec![dead, at]) })
     });
@@ -697,7 +700,7 @@ async fn when_all_known_addresses_are_dead_the_bootstrap_name_is_resolved_anew()
 }
 
 #[tokio::test]
-async fn a_requested_refresh_wakes_those_who_watch_and_asks_for_the_topics_of_interest() {
+async fn a_metadata_refresh_covers_the_tracked_topics_and_notifies_watchers() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let broker = scripted(&answer).await;
     *answer.lock().unwrap() = metadata("c", &[(1, broker.address)], "t", &[1]);
@@ -742,7 +745,7 @@ impl Connect for Failing {
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempts_on_one_broker_come_with_growing_bounded_pauses() {
+async fn connection_attempts_use_capped_exponential_backoff() {
     let no_address = ConnectError::NoAddress { host: "a".into() };
     assert_pauses_grow(no_address, 2_000).await;
     let refused = ConnectError::Tcp {
@@ -774,7 +777,7 @@ async fn assert_pauses_grow(error: ConnectError, longest_ms: u64) {
 }
 
 #[tokio::test]
-async fn nobody_reachable_is_an_error_that_names_the_last_fault() {
+async fn the_error_for_an_unreachable_cluster_includes_the_last_failure() {
     let dead = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let cluster = Cluster::new(options(&[dead])).unwrap();
     let error = cluster
@@ -798,7 +801,7 @@ async fn nobody_reachable_is_an_error_that_names_the_last_fault() {
 }
 
 #[tokio::test]
-async fn a_starting_broker_that_lists_no_topic_proves_no_deletion() {
+async fn a_starting_broker_that_lists_no_topics_is_not_mistaken_for_a_deletion() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let broker = scripted(&answer).await;
     let with_topic = |name| metadata("c", &[(1, broker.address)], name, &[1]);
@@ -825,7 +828,7 @@ async fn a_starting_broker_that_lists_no_topic_proves_no_deletion() {
 }
 
 #[tokio::test]
-async fn a_copy_gets_the_replicas_of_its_original_as_far_as_the_cluster_has_brokers() {
+async fn a_copy_gets_the_sources_replication_factor_capped_by_the_broker_count() {
     const DEFAULT_FACTOR: i16 = 2;
     const REGISTERED_BROKERS: i16 = 4;
     let broker = FakeBroker::start(Box::new(|asked| {
@@ -858,7 +861,7 @@ async fn a_copy_gets_the_replicas_of_its_original_as_far_as_the_cluster_has_brok
 }
 
 #[tokio::test]
-async fn metadata_never_asks_for_topics_to_be_created() {
+async fn metadata_requests_never_allow_auto_topic_creation() {
     let asked_for = Arc::new(Mutex::new(None));
     let seen = Arc::clone(&asked_for);
     let broker = FakeBroker::start(Box::new(move |asked| {
@@ -878,7 +881,7 @@ async fn metadata_never_asks_for_topics_to_be_created() {
     assert_eq!(topics[0].name.as_ref().unwrap().as_str(), "t");
 }
 
-/// The leader of partition 0 of topic "t", which is empty: it refuses the first batch, and takes
+/// Acts as the leader of the empty partition 0 of topic "t". It denies the first batch, and accepts
 /// the second.
 fn refusing_once(asked: &Asked, refused: &mut bool) -> Option<Reply> {
     if asked.is::<ListOffsetsRequest>() {
@@ -928,7 +931,7 @@ fn refusing_once(asked: &Asked, refused: &mut bool) -> Option<Reply> {
 }
 
 #[tokio::test]
-async fn what_was_refused_once_is_appended_when_it_is_allowed() {
+async fn a_denied_append_succeeds_when_it_is_retried_with_permission() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let known = Arc::clone(&answer);
     let mut refused = false;

@@ -1,5 +1,5 @@
-//! Checks the error messages for invalid configurations, and that the shipped configurations are
-//! accurate. Must not need a broker.
+//! Tests the parsing of the configuration file: the error messages for invalid settings, and that
+//! the example files in `config/` show the real settings and defaults.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ fn with(from: &str, to: &str) -> String {
 }
 
 #[test]
-fn servers_and_lists_are_read_as_kafka_users_type_them() {
+fn bootstrap_servers_and_lists_are_accepted_in_kafkas_usual_formats() {
     let parsed = |from: &str, to: &str| Config::parse("f", &with(from, to), None).unwrap();
     let (servers, topics) = (r#"["d:9092"]"#, r#"include = ["t"]"#);
     for typed in [
@@ -113,7 +113,7 @@ fn servers_and_lists_are_read_as_kafka_users_type_them() {
 }
 
 #[test]
-fn the_minimal_file_has_the_defaults() {
+fn the_minimal_config_gets_the_expected_defaults() {
     let (path, _) = shipped("truemirror.minimal.toml");
     let config = Config::load(&path, None).unwrap();
     assert_eq!(config.destination.connection.client_id, "truemirror");
@@ -147,7 +147,7 @@ fn the_minimal_file_has_the_defaults() {
 }
 
 #[test]
-fn every_default_in_the_example_is_the_codes() {
+fn the_defaults_shown_in_the_example_config_match_the_code() {
     let (path, text) = shipped("truemirror.example.toml");
     let mut shown = 0;
     let mut uncommented = String::new();
@@ -178,7 +178,7 @@ fn every_default_in_the_example_is_the_codes() {
 }
 
 #[test]
-fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
+fn fill_method_is_parsed_and_takeover_requires_its_config_table() {
     let text = |keys: &str| format!("{GOOD}[mirror.fill]\n{keys}\n");
     let table =
         "[destination.takeover]\ncontrollers = ['c:9093']\nbroker_id = 900\nbind = '10.0.0.5:9095'";
@@ -225,7 +225,7 @@ fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
 }
 
 #[test]
-fn hidden_records_are_lengths() {
+fn hide_records_shows_only_the_lengths_of_keys_and_values() {
     let text = with("[[mirror]]", "[log]\nhide_records = true\n\n[[mirror]]");
     let record = Record {
         offset: 7,
@@ -244,9 +244,9 @@ fn hidden_records_are_lengths() {
 }
 
 #[test]
-fn the_example_has_every_key() {
+fn the_example_config_mentions_every_setting() {
     let (_, text) = shipped("truemirror.example.toml");
-    // An unknown key far from every other makes the reader list what it knows.
+    // An unknown key that resembles no other makes the parser list all the keys that it knows.
     for (table, header) in [
         ("", "zzzzzzzz = 1\n[destination]"),
         ("[destination]", "[destination]\nzzzzzzzz = 1"),
@@ -303,7 +303,7 @@ fn the_example_has_every_key() {
 }
 
 #[test]
-fn each_fault_is_one_line_with_place_key_found_and_allowed() {
+fn each_config_error_is_one_line_with_position_setting_and_allowed_values() {
     let cases: &[(String, &[&str])] = &[
         ("a = [".to_owned(), &["f:1:6: not valid TOML: "]),
         (
@@ -671,7 +671,7 @@ fn each_fault_is_one_line_with_place_key_found_and_allowed() {
 }
 
 #[test]
-fn a_second_mirror_of_the_same_name_is_refused() {
+fn a_duplicate_mirror_name_is_rejected() {
     let second = GOOD.split_once("[[mirror]]").unwrap().1;
     let text = format!("{GOOD}[[mirror]]{second}");
     assert_eq!(
@@ -682,7 +682,7 @@ fn a_second_mirror_of_the_same_name_is_refused() {
 }
 
 #[test]
-fn addresses_and_levels_that_are_fine() {
+fn valid_addresses_log_levels_and_sizes_are_accepted() {
     for (from, to) in [
         ("d:9092", "[::1]:9092"),
         ("d:9092", "kafka_1.example-2.org:65535"),
@@ -718,7 +718,7 @@ fn run(config: &Path) -> Output {
 }
 
 #[test]
-fn the_binary_lists_all_faults_at_once_and_exits_with_78() {
+fn run_lists_all_config_errors_at_once_and_exits_with_78() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(
         b"[destination]
@@ -775,7 +775,7 @@ include = [\"(\"]
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_a_bad_configuration() {
+fn an_unreadable_config_file_exits_with_78() {
     let dir = tempfile::tempdir().unwrap();
     for (path, part) in [
         (
@@ -797,7 +797,7 @@ fn a_file_that_cannot_be_read_is_a_bad_configuration() {
 }
 
 #[test]
-fn security_keys_must_belong_together() {
+fn inconsistent_security_settings_are_rejected() {
     let security = |keys: &str| {
         with(
             "[mirror.topics]",
@@ -909,7 +909,7 @@ fn security_keys_must_belong_together() {
 }
 
 #[test]
-fn the_environment_names_the_broker_beside_the_process() {
+fn the_broker_id_environment_variable_is_validated() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     let here = GOOD
         .replace("d:9092", "127.0.0.1:1")
@@ -930,7 +930,7 @@ fn the_environment_names_the_broker_beside_the_process() {
 }
 
 #[test]
-fn init_without_a_person_says_what_is_missing_and_writes_nothing() {
+fn init_without_a_terminal_reports_missing_arguments_and_writes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
     let absent = directory.path().join("absent/truemirror.toml");
@@ -964,7 +964,7 @@ fn init_without_a_person_says_what_is_missing_and_writes_nothing() {
 }
 
 #[test]
-fn init_names_the_errors_of_the_plain_try_and_of_the_try_with_tls() {
+fn init_reports_the_errors_of_both_the_plaintext_and_the_tls_attempt() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || listener.incoming().for_each(drop));

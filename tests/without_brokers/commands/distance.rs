@@ -1,4 +1,5 @@
-//! `truemirror check` names the memory that a distant source needs. Must not need a broker.
+//! Tests that `truemirror check` warns when `limits.memory` is too small for the network latency to
+//! the source, and says how much is needed. A proxy adds the latency in front of a fake broker.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -33,7 +34,7 @@ async fn distance_row(source: SocketAddr, memory: &str) -> Option<Value> {
 }
 
 #[tokio::test]
-async fn check_names_the_memory_that_a_distant_source_needs() {
+async fn check_reports_the_memory_needed_for_a_high_latency_source() {
     let advertised = Arc::new(OnceLock::<SocketAddr>::new());
     let known = Arc::clone(&advertised);
     let broker = FakeBroker::start(Box::new(move |asked| {

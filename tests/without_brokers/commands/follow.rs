@@ -1,4 +1,5 @@
-//! `truemirror follow` with sites whose answers the test chooses, and the examples in
+//! Tests `truemirror follow`, which polls the truemirror sites over HTTP and runs a command
+//! whenever the active cluster changes. The sites here are fake servers. Also tests the examples in
 //! `deploy/follow`.
 
 use std::fs;
@@ -62,7 +63,7 @@ impl Site {
         self.exchange.lock().unwrap().requests.clone()
     }
 
-    /// Returns when the follower has acted on the present answers.
+    /// Returns when the follower has acted on the current responses.
     async fn wait_for_a_round(&self) {
         let before = self.requests().len();
         eventually!(
@@ -124,7 +125,7 @@ async fn wait_for_calls(directory: &Path, wanted: &[&str]) {
 }
 
 #[tokio::test]
-async fn only_a_newer_answer_runs_the_command_even_after_a_restart() {
+async fn only_a_newer_generation_triggers_the_command_even_after_a_restart() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
     let (east, west) = (Site::start("east").await, Site::start("west").await);
@@ -145,7 +146,7 @@ async fn only_a_newer_answer_runs_the_command_even_after_a_restart() {
     }
     assert_eq!(lines(directory, "calls"), calls);
 
-    // Only the outdated site answers the new process.
+    // Only the outdated site responds to the new process.
     follower.kill().await.unwrap();
     west.fall_silent();
     let _follower = start(follow(directory, &[&east, &west], &[]));
@@ -154,7 +155,7 @@ async fn only_a_newer_answer_runs_the_command_even_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_failed_command_is_retried_and_a_cluster_name_stays_text() {
+async fn a_failed_command_is_retried_and_cluster_names_are_not_shell_expanded() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
     fs::write(directory.join("broken"), "").unwrap();
@@ -185,7 +186,7 @@ async fn a_failed_command_is_retried_and_a_cluster_name_stays_text() {
 }
 
 #[tokio::test]
-async fn a_state_file_of_something_else_is_rejected_and_kept() {
+async fn an_unrelated_state_file_is_rejected_and_not_overwritten() {
     let temporary = tempfile::tempdir().unwrap();
     let file = temporary.path().join("state.json");
     let west = Site::start("west").await;

@@ -1,4 +1,5 @@
-//! The notes and refusals of `truemirror init --from`. They come before the first connection.
+//! Tests the notes, warnings and errors that `truemirror init --from` prints when it imports a
+//! MirrorMaker 2 configuration. They all appear before the first connection to a broker.
 
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
@@ -91,7 +92,7 @@ fn connector_with(key: &str, value: Value) -> String {
 }
 
 #[tokio::test]
-async fn a_line_of_mm2_properties_is_taken_or_named() {
+async fn each_mm2_property_is_imported_or_reported() {
     for (line, part, wanted) in [
         ("", Nowhere, "bootstrap.servers"),
         ("", Warning, "only with --copy-acls"),
@@ -211,7 +212,7 @@ async fn a_line_of_mm2_properties_is_taken_or_named() {
 }
 
 #[tokio::test]
-async fn a_key_of_a_connector_is_taken_or_named() {
+async fn each_connector_setting_is_imported_or_reported() {
     for (key, value, part, wanted) in [
         ("transforms", json!("hide"), Warning, "will arrive unmasked"),
         (
@@ -313,7 +314,7 @@ async fn a_connector_that_does_not_run_gets_a_warning() {
 }
 
 #[tokio::test]
-async fn a_refusal_of_a_file_names_its_cause() {
+async fn a_rejected_file_is_reported_with_the_cause() {
     let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
     for (text, wanted) in [
         (String::new(), "it is empty"),
@@ -373,7 +374,7 @@ async fn a_refusal_of_a_file_names_its_cause() {
 }
 
 #[tokio::test]
-async fn connectors_are_joined_unless_the_mirror_would_lose_a_setting() {
+async fn connectors_are_merged_unless_that_would_lose_a_setting() {
     let tuned = connector_with("tasks.max", json!(8));
     expect(&[CONNECTOR, &tuned], &[], Harmless, "tasks.max").await;
 
@@ -396,7 +397,7 @@ async fn connectors_are_joined_unless_the_mirror_would_lose_a_setting() {
 }
 
 #[tokio::test]
-async fn a_pair_names_what_it_does_not_take() {
+async fn importing_as_a_pair_reports_the_ignored_settings() {
     let pair = ["--pair", "eu,us"];
     let two_ways = format!("{DEDICATED}us->eu.enabled = true\nus->eu.topics = returns");
     expect(&[&two_ways], &pair, Nowhere, "run init again").await;
@@ -414,7 +415,7 @@ async fn a_pair_names_what_it_does_not_take() {
 }
 
 #[tokio::test]
-async fn a_value_that_a_flag_replaces_is_named() {
+async fn a_setting_overridden_by_a_flag_is_reported() {
     let text = format!("{DEDICATED}topics = a");
     for (argument, part, wanted) in [
         (
@@ -438,7 +439,7 @@ async fn a_value_that_a_flag_replaces_is_named() {
 }
 
 #[tokio::test]
-async fn an_alias_that_ends_with_ssl_keeps_its_values() {
+async fn a_cluster_alias_that_ends_with_ssl_keeps_its_settings() {
     let text = "clusters = eu-ssl, us-sasl\neu-ssl->us-sasl.enabled = true\n\
                 eu-ssl.bootstrap.servers = eu.example.org:9092\n\
                 us-sasl.bootstrap.servers = us.example.org:9092\n";

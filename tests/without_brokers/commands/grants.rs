@@ -1,5 +1,6 @@
-//! `truemirror check --grants` before a cluster responds: its output is a script, whatever the
-//! names are. Must not need a broker.
+//! Tests `truemirror check --grants`, which prints the `kafka-acls.sh` commands for the permissions
+//! that truemirror needs, while both clusters are unreachable. The output must be a correctly
+//! quoted script, whatever the names contain.
 
 use std::process::{Command, Output};
 
@@ -8,8 +9,8 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use crate::support::operate::text;
 use crate::support::process::free_port;
 
-/// Runs `check --grants` for two clusters that refuse connections. `security` are keys for the
-/// source.
+/// Runs `check --grants` for two clusters that refuse connections. `security` has the source's
+/// security settings.
 fn grants(security: &str, groups: &str, arguments: &[&str]) -> Output {
     let source = free_port();
     let destination = free_port();
@@ -35,7 +36,7 @@ fn pasted(output: &Output) -> Output {
 }
 
 #[test]
-fn the_output_has_only_commands_and_names_stay_text() {
+fn the_grants_script_has_only_commands_and_quotes_all_names() {
     let login =
         "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara $HOME\"\npassword_env = \"PATH\"";
     let output = grants(login, "a b;c", &["--for", "drill"]);
@@ -79,7 +80,7 @@ fn the_principal_of_a_certificate_is_its_subject() {
 }
 
 #[test]
-fn an_unknown_principal_gets_no_rights_until_it_is_named() {
+fn the_grants_script_fails_until_an_unknown_principal_is_specified() {
     let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_file = \"token\"";
     let ran = pasted(&grants(token, "g", &["--side", "source"]));
     assert!(!ran.status.success() && ran.stdout.is_empty(), "{ran:?}");
@@ -106,7 +107,7 @@ fn an_unknown_principal_gets_no_rights_until_it_is_named() {
 }
 
 #[test]
-fn the_form_of_strimzi_has_a_document_for_each_cluster_and_names_stay_text() {
+fn strimzi_output_has_one_document_per_cluster_and_quotes_all_names() {
     let group = "a\": #b";
     let yaml = text(&grants("", group, &["--strimzi"]).stdout);
     let users: Vec<serde_json::Value> = serde_saphyr::from_multiple(&yaml).unwrap();

@@ -1,4 +1,4 @@
-//! `truemirror init` explains why it writes nothing. Must not need a broker.
+//! Tests the errors with which `truemirror init` explains why it cannot write a configuration file.
 
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
@@ -30,7 +30,7 @@ fn refused(properties: &str, arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn faults_of_the_arguments_and_of_mm2_properties_are_named_before_any_connection() {
+fn invalid_arguments_and_mm2_properties_are_reported_before_connecting() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let flow = format!("clusters = a, b, c\nbootstrap.servers = {address}\na->b.enabled = true\n");
@@ -127,7 +127,7 @@ fn a_self_signed_certificate_is_explained() {
 }
 
 #[test]
-fn the_secrets_of_strimzi_are_listed_with_their_keys() {
+fn a_strimzi_import_lists_the_secrets_that_must_be_provided() {
     let resource = "apiVersion: kafka.strimzi.io/v1\nkind: KafkaMirrorMaker2\nspec:
   target: {alias: us, bootstrapServers: 'localhost:1', tls: {trustedCertificates: [{secretName: us-ca, pattern: '*.crt'}]}}
   mirrors:

@@ -1,4 +1,5 @@
-//! The lines of commands in the log of a process whose clusters do not answer.
+//! Tests the audit lines that a process logs for operator commands. Its clusters are unreachable,
+//! so no broker is needed.
 
 use std::fs;
 
@@ -52,7 +53,7 @@ fn commands(daemon: &Daemon) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_command_has_one_line_with_its_typed_name_however_often_it_retries() {
+async fn a_command_is_logged_once_under_its_typed_name_however_often_it_retries() {
     let mut daemon = start("");
     daemon.wait_logged(&["started", "site=\"us\""]).await;
 
@@ -82,7 +83,7 @@ async fn a_command_has_one_line_with_its_typed_name_however_often_it_retries() {
 }
 
 #[tokio::test]
-async fn a_refused_user_and_a_change_of_the_users_file_are_logged() {
+async fn an_unauthorized_command_and_a_change_of_the_users_file_are_logged() {
     let credential = ScramCredential::derive(
         ScramHash::Sha512,
         "secret",
@@ -127,7 +128,7 @@ async fn a_refused_user_and_a_change_of_the_users_file_are_logged() {
 }
 
 #[tokio::test]
-async fn no_line_of_another_program_is_left_out_in_a_burst() {
+async fn every_request_in_a_burst_from_another_client_is_logged() {
     let mut daemon = start("");
     let connection = connect(&mut daemon, "adminclient-1").await;
 
@@ -146,7 +147,7 @@ async fn no_line_of_another_program_is_left_out_in_a_burst() {
 }
 
 #[tokio::test]
-async fn the_texts_of_a_caller_stay_short_and_in_their_fields() {
+async fn strings_from_a_caller_are_truncated_and_escaped_in_the_log() {
     let text = format!("x\"\n\u{1b}[2K command=\"second\" {}", "ü".repeat(5_000));
     let mut daemon = start("");
 
@@ -188,7 +189,7 @@ async fn the_texts_of_a_caller_stay_short_and_in_their_fields() {
 }
 
 #[tokio::test]
-async fn a_replay_logs_itself_only_if_no_process_answers() {
+async fn replay_writes_its_own_audit_line_only_if_no_process_is_reachable() {
     let mut daemon = start("");
     daemon.wait_logged(&["listener ready"]).await;
     let file = daemon.config_file();

@@ -1,4 +1,4 @@
-//! The command line and the configuration file.
+//! Tests the command line and the configuration file.
 
 mod config_file;
 mod distance;

@@ -1,4 +1,6 @@
-//! The words of `switch` and `failover` for a pair of eu and us.
+//! Tests the messages and exit codes of `switch` (planned) and `failover` (unplanned) for two
+//! mirrored clusters named `eu` and `us`. The commands talk to a scripted fake of the truemirror
+//! process at `us`.
 
 use std::net::SocketAddr;
 
@@ -46,7 +48,7 @@ fn many_topics(state: &str, reason: Option<&str>) -> Vec<DescribedMirrorTopic> {
 }
 
 #[tokio::test]
-async fn the_facts_of_a_failover_fit_the_screen_and_offer_a_switch_unless_eu_is_silent() {
+async fn the_failover_summary_is_short_and_suggests_a_switch_unless_the_source_is_down() {
     let mut listeners = Listeners::default();
     for (eu, contact, offers_switch) in [
         (json!({ "answers": true }), "eu IS STILL REACHABLE", true),
@@ -93,7 +95,7 @@ async fn the_facts_of_a_failover_fit_the_screen_and_offer_a_switch_unless_eu_is_
 }
 
 #[tokio::test]
-async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_topics() {
+async fn a_stuck_failover_reports_its_cause_once_and_suggests_abandon_source() {
     let mut listeners = Listeners::default();
     let (server, _) = site(&mut listeners, json!({}), many_topics("STOPPING", None)).await;
 
@@ -113,7 +115,7 @@ async fn a_failover_that_hangs_gives_its_cause_once_and_a_command_for_the_same_t
 }
 
 #[tokio::test]
-async fn a_repeated_failover_has_something_to_do_until_the_topics_are_writable() {
+async fn a_repeated_failover_does_not_report_success_until_the_topics_are_writable() {
     let mut listeners = Listeners::default();
     for (state, write_denied) in [("STOPPING", false), ("STOPPED", true)] {
         let mut orders = topic("orders", vec![partition(0, state)]);
@@ -145,7 +147,7 @@ async fn a_repeated_failover_has_something_to_do_until_the_topics_are_writable()
 }
 
 #[tokio::test]
-async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
+async fn abandon_source_does_not_promise_to_copy_the_last_records() {
     let mut listeners = Listeners::default();
     let topics = many_topics("MIRRORING", None);
     let (server, _) = site(&mut listeners, json!({ "answers": true }), topics).await;
@@ -162,7 +164,7 @@ async fn a_failover_that_abandons_eu_does_not_promise_its_last_records() {
 }
 
 #[tokio::test]
-async fn a_failover_to_the_active_cluster_is_a_change_while_eu_is_silent() {
+async fn a_failover_to_the_active_cluster_needs_confirmation_if_the_other_is_down() {
     let mut orders = topic("orders", vec![partition(0, "STOPPED")]);
     orders.desired_state = PartitionState::Stopped.number();
     let mut listeners = Listeners::default();
@@ -180,7 +182,7 @@ async fn a_failover_to_the_active_cluster_is_a_change_while_eu_is_silent() {
 }
 
 #[tokio::test]
-async fn a_command_with_nothing_to_do_asks_nothing_and_gives_the_address() {
+async fn a_switch_or_failover_with_nothing_to_do_prints_the_address_without_asking() {
     let mut orders = topic("orders", vec![partition(0, "STOPPED")]);
     orders.desired_state = PartitionState::Stopped.number();
     let mut listeners = Listeners::default();
@@ -206,7 +208,7 @@ async fn a_command_with_nothing_to_do_asks_nothing_and_gives_the_address() {
 }
 
 #[tokio::test]
-async fn a_cause_for_which_the_switch_waits_is_no_warning() {
+async fn a_condition_that_the_switch_waits_for_is_not_shown_as_a_warning() {
     let mut listeners = Listeners::default();
     let (server, service) = site(&mut listeners, json!({ "answers": true }), vec![]).await;
     service.0.lock().unwrap().switch = SwitchResult {

@@ -1,4 +1,5 @@
-//! `check --offline`: the file, the files that it names, and who can read them.
+//! Tests `check --offline`, which validates the configuration file, the files that it refers to and
+//! their permissions, without connecting to any server.
 
 use std::fs::{self, Permissions};
 use std::io::ErrorKind;
@@ -40,7 +41,7 @@ fn assert_checked(dir: &Path, tables: &str, site: &str, code: i32, part: &str) {
 }
 
 #[test]
-fn a_wrong_file_is_named_and_exits_with_78() {
+fn an_invalid_config_or_referenced_file_is_reported_and_exits_with_78() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("words"), "some words").unwrap();
     let sasl = format!("{SOURCE}\nprotocol = 'SASL_PLAINTEXT'\nsasl_mechanism");
@@ -94,7 +95,7 @@ fn a_wrong_file_is_named_and_exits_with_78() {
 }
 
 #[test]
-fn encryption_types_that_leave_no_login_are_named() {
+fn kerberos_encryption_types_that_prevent_authentication_are_reported() {
     // Version 2 of the format, with one key of the type aes128-cts for u@R.
     let entry = [
         b"\0\x01\0\x01R\0\x01u\0\0\0\x01\0\0\0\0\x01\0\x11\0\x10".as_slice(),
@@ -131,7 +132,7 @@ fn encryption_types_that_leave_no_login_are_named() {
 }
 
 #[test]
-fn a_pair_needs_the_files_of_the_named_site_or_else_those_of_both() {
+fn check_needs_the_files_of_the_selected_site_or_of_both_sites() {
     let dir = tempfile::tempdir().unwrap();
     let tables = "[site.eu]\ndestination.security.properties_file = 'gone'";
 
@@ -142,13 +143,14 @@ fn a_pair_needs_the_files_of_the_named_site_or_else_those_of_both() {
 }
 
 #[test]
-fn a_file_that_the_owner_of_the_directory_cannot_read_is_named() {
+fn a_file_that_the_directory_owner_cannot_read_is_reported() {
     const OWNER: u32 = 54_321;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("client");
     fs::write(&file, "security.protocol=PLAINTEXT").unwrap();
 
-    // Another user than root is the owner, and meets the refusal without a change of the user.
+    // If the test does not run as root, it is the owner itself and is denied without switching
+    // users.
     let (code, part) = if file.metadata().unwrap().uid() == 0 {
         chown(dir.path(), Some(OWNER), Some(OWNER)).unwrap();
         (0, "cannot read client: Permission denied")
@@ -170,7 +172,7 @@ fn a_file_that_the_owner_of_the_directory_cannot_read_is_named() {
 }
 
 #[test]
-fn a_properties_file_that_would_not_secure_the_connection_is_named() {
+fn a_properties_file_that_would_not_secure_the_connection_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let jaas = include_str!("../../data/imports/jaas-as-properties.conf");
     let quoted = include_str!("../../data/imports/quoted-protocol.properties");

@@ -1,5 +1,6 @@
-//! The operator's commands as people run them, against listeners whose answers are written here.
-//! Must not need a broker, nor the daemon.
+//! Tests the output and exit codes of the operator commands (`describe`, `pause`, `stop` and so
+//! on). The real binary runs against scripted fakes of the daemon's *listener*, the port that
+//! accepts these commands, so neither a broker nor a daemon is needed.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -29,16 +30,17 @@ const HANG: Duration = Duration::from_secs(300);
 pub(super) struct Script {
     list: ListClusterMirrorsResponse,
     pub(super) describe: DescribeClusterMirrorsResponse,
-    /// The verdicts for the next switches. Without a verdict, the listener does not know the call.
+    /// The readiness reports for the next switches. When there are none, the listener responds with
+    /// UNSUPPORTED_VERSION.
     verdicts: Vec<Value>,
     /// The report at every depth, in place of `verdicts`.
     pub(super) report: Option<Value>,
     pub(super) switch: SwitchResult,
-    /// The first answers to changes are COORDINATOR_LOAD_IN_PROGRESS, so often.
+    /// How many change requests get COORDINATOR_LOAD_IN_PROGRESS before one succeeds.
     loading: usize,
     /// The process says that it has not read the state topic to its end.
     is_reading_states: bool,
-    /// The search for signs of applications never ends.
+    /// The search for applications that keep their offsets outside Kafka never ends.
     is_search_stuck: bool,
     asked: Vec<String>,
 }
@@ -47,7 +49,8 @@ pub(super) struct Script {
 pub(super) struct Scripted(pub(super) Arc<Mutex<Script>>);
 
 impl Scripted {
-    /// Notes what was asked, and answers for the topics: whose name begins with "bad" is rejected.
+    /// Records the request, and returns a result for each topic. Names that begin with "bad" are
+    /// rejected.
     fn topics(
         &self,
         asked: String,
@@ -89,7 +92,8 @@ macro_rules! changes {
             }
             match self.topics(format!("{request:?}"), names) {
                 Ok(topics) => $response {
-                    // As the reference does: the first error of a topic stands on top as well.
+                    // As in the KIP-1279 reference implementation, the first topic error is also
+                    // the top-level error.
                     error_code: topics
                         .iter()
                         .map(|topic| topic.error_code)
@@ -369,7 +373,7 @@ async fn three(listeners: &mut Listeners) -> (SocketAddr, Scripted) {
 }
 
 #[tokio::test]
-async fn describe_asks_all_members_merges_and_says_who_did_not_answer() {
+async fn describe_merges_the_responses_of_all_members_and_reports_unreachable_ones() {
     let mut listeners = Listeners::default();
     let (server, _) = three(&mut listeners).await;
     let outcome = run(server, "describe --verbose").await;
@@ -422,7 +426,7 @@ async fn describe_asks_all_members_merges_and_says_who_did_not_answer() {
 }
 
 #[tokio::test]
-async fn describe_json_has_the_references_names_and_ours() {
+async fn describe_json_has_the_kip_1279_fields_and_truemirrors_own() {
     let mut listeners = Listeners::default();
     let (server, _) = three(&mut listeners).await;
     let outcome = run(server, "describe --mirror east --json").await;
@@ -457,7 +461,7 @@ async fn describe_json_has_the_references_names_and_ours() {
 }
 
 #[tokio::test]
-async fn describe_shows_failed_partitions_alone_and_chosen_topics() {
+async fn describe_can_filter_by_failed_state_and_by_topic() {
     let mut listeners = Listeners::default();
     let (server, _) = three(&mut listeners).await;
     let outcome = run(server, "describe --failed").await;
@@ -508,7 +512,7 @@ async fn an_unknown_mirror_is_an_error() {
 }
 
 #[tokio::test]
-async fn watch_shows_the_picture_again() {
+async fn describe_watch_refreshes_its_output() {
     let mut listeners = Listeners::default();
     let (server, service) = three(&mut listeners).await;
     let mut watching = command(server, "describe --watch")
@@ -543,7 +547,7 @@ async fn watch_shows_the_picture_again() {
 }
 
 #[tokio::test]
-async fn list_is_sorted_and_has_dashes() {
+async fn list_is_sorted_and_shows_a_dash_for_missing_values() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     let outcome = run(server, "list").await;
@@ -593,7 +597,7 @@ async fn list_is_sorted_and_has_dashes() {
 }
 
 #[tokio::test]
-async fn each_topic_is_one_line_and_a_refusal_has_its_name_and_words() {
+async fn each_topic_gets_one_line_and_a_rejection_shows_its_error_code_and_message() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     let outcome = run(
@@ -610,7 +614,7 @@ async fn each_topic_is_one_line_and_a_refusal_has_its_name_and_words() {
          orders: pausing\n\
          mirror east: 1 topic pausing, 2 rejected\n"
     );
-    // Names need no look at what is there.
+    // Literal topic names need no lookup.
     assert_eq!(service.asked().len(), 1);
     let outcome = run(server, "resume --mirror east --topics orders").await;
     assert_eq!(
@@ -621,7 +625,7 @@ async fn each_topic_is_one_line_and_a_refusal_has_its_name_and_words() {
 }
 
 #[tokio::test]
-async fn a_dry_run_says_so_to_the_server_and_to_people() {
+async fn a_dry_run_is_flagged_in_the_request_and_in_the_output() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     for (arguments, first, last) in [
@@ -674,7 +678,7 @@ async fn a_dry_run_says_so_to_the_server_and_to_people() {
 }
 
 #[tokio::test]
-async fn patterns_and_all_mean_the_topics_with_something_to_do() {
+async fn patterns_and_all_select_only_the_topics_that_the_command_would_change() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     let wanted = |desired_state, topic| DescribedMirrorTopic {
@@ -773,7 +777,7 @@ async fn a_stop_fails_if_the_server_does_not_confirm_that_it_raises_the_epochs()
 }
 
 #[tokio::test]
-async fn start_passes_names_and_patterns_on() {
+async fn start_sends_topic_names_and_patterns_to_the_server() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     let outcome = run(
@@ -802,7 +806,7 @@ async fn start_passes_names_and_patterns_on() {
 }
 
 #[tokio::test]
-async fn stop_without_a_terminal_needs_consent() {
+async fn stop_without_a_terminal_requires_yes() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     let outcome = run(server, "stop --mirror east --topics orders").await;
@@ -829,7 +833,7 @@ async fn stop_without_a_terminal_needs_consent() {
 }
 
 #[tokio::test]
-async fn stop_does_not_take_the_empty_description_of_a_new_process_for_writable_topics() {
+async fn stop_does_not_report_writable_topics_while_the_process_is_loading_its_state() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     service.0.lock().unwrap().describe.mirrors = vec![mirror("east", vec![])];
@@ -850,7 +854,7 @@ async fn stop_does_not_take_the_empty_description_of_a_new_process_for_writable_
 }
 
 #[tokio::test]
-async fn stop_names_a_state_directory_although_the_search_for_signs_fails_or_hangs() {
+async fn stop_warns_about_streams_state_even_if_the_application_lookup_fails_or_hangs() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     service.0.lock().unwrap().describe.mirrors = vec![mirror("east", vec![])];
@@ -869,7 +873,7 @@ async fn stop_names_a_state_directory_although_the_search_for_signs_fails_or_han
 }
 
 #[tokio::test]
-async fn switch_without_a_terminal_needs_consent() {
+async fn switch_without_a_terminal_requires_yes() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     let outcome = run(server, "switch --mirror east --all").await;
@@ -910,7 +914,7 @@ async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
 }
 
 #[tokio::test]
-async fn a_report_that_cannot_be_read_refuses_a_switch() {
+async fn an_unparsable_readiness_report_blocks_a_switch() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     service.0.lock().unwrap().verdicts = vec![json!({ "mirror": "east", "findings": "none" })];
@@ -926,7 +930,7 @@ async fn a_report_that_cannot_be_read_refuses_a_switch() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_running_switch_waives_no_obstacle_of_the_next() {
+async fn blockers_still_apply_to_a_switch_after_the_running_one_ends() {
     let finding = |severity, code, text| json!({ "severity": severity, "code": code, "topics": [], "text": text, "remedy": "" });
     let verdict = |findings: Value| json!({ "mirror": "east", "destination": { "answers": true }, "topics": ["orders"], "findings": findings });
     let obstacle = finding("obstacle", "rights-missing", "User:billing lacks Read");
@@ -951,7 +955,7 @@ async fn the_end_of_a_running_switch_waives_no_obstacle_of_the_next() {
 }
 
 #[tokio::test]
-async fn stop_asks_at_a_terminal() {
+async fn stop_asks_for_confirmation_on_a_terminal() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     for (answer, code, asked) in [("no\n", 1, 0), ("\n", 1, 0), ("yes\n", 0, 1)] {
@@ -1003,7 +1007,7 @@ async fn a_mirror_with_topics_is_not_deleted() {
 }
 
 #[tokio::test]
-async fn a_coordinator_that_loads_is_asked_again() {
+async fn a_command_retries_while_the_coordinator_is_loading() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     service.0.lock().unwrap().loading = 2;
@@ -1019,7 +1023,7 @@ async fn a_coordinator_that_loads_is_asked_again() {
 }
 
 #[tokio::test]
-async fn nobody_there_says_what_to_look_at() {
+async fn an_unreachable_server_is_reported_with_troubleshooting_hints() {
     let gone = TcpListener::bind("127.0.0.1:0")
         .await
         .unwrap()
@@ -1045,7 +1049,7 @@ async fn nobody_there_says_what_to_look_at() {
             );
         }
     }
-    // Somebody who accepts and says nothing.
+    // A server that accepts connections but never responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let outcome = run(silent.local_addr().unwrap(), "list --timeout 1s").await;
     assert_eq!(outcome.code, 1);
@@ -1059,7 +1063,7 @@ async fn nobody_there_says_what_to_look_at() {
 }
 
 #[tokio::test]
-async fn a_wrong_command_line_is_usage() {
+async fn invalid_arguments_exit_with_2_and_send_no_request() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     for arguments in [

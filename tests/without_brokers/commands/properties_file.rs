@@ -1,4 +1,5 @@
-//! Security tables that name a properties file or a store. Must not need a broker.
+//! Tests security settings that refer to a Kafka client properties file, a keystore or a
+//! truststore.
 
 use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
@@ -29,7 +30,7 @@ fn login(security: &Security) -> String {
 }
 
 #[test]
-fn a_file_is_the_same_in_a_table_and_as_command_config_however_it_was_saved() {
+fn a_properties_file_is_read_the_same_in_any_encoding_and_line_ending() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("client.conf");
     let utf16 = format!("\u{feff}{CLIENT}");
@@ -51,7 +52,7 @@ fn a_file_is_the_same_in_a_table_and_as_command_config_however_it_was_saved() {
 }
 
 #[test]
-fn a_toml_file_with_a_dotted_word_never_becomes_plaintext() {
+fn a_toml_file_with_a_dotted_key_never_falls_back_to_plaintext() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let load = |text: &str| {
         std::fs::write(file.path(), format!("protocol = 'SSL'\n{text}")).unwrap();
@@ -66,7 +67,7 @@ fn a_toml_file_with_a_dotted_word_never_becomes_plaintext() {
 }
 
 #[test]
-fn a_pipe_is_refused_because_the_password_is_read_again() {
+fn a_pipe_is_rejected_because_the_password_must_be_readable_again() {
     let (reader, mut writer) = std::io::pipe().unwrap();
     writer.write_all(CLIENT.as_bytes()).unwrap();
     drop(writer);
@@ -95,7 +96,7 @@ fn a_changed_password_is_read_without_a_reload() {
 }
 
 #[test]
-fn faults_name_the_table_the_file_and_the_key() {
+fn errors_name_the_config_position_the_properties_file_and_the_setting() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("client.properties");
     let start = format!("t:1:19: properties_file: {}", file.display());

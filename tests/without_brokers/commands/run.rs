@@ -1,5 +1,5 @@
-//! The process from outside: how it starts, shows itself, stops and says what is wrong. Must not
-//! need a broker.
+//! Tests `truemirror run` as a black box, without brokers: startup, HTTP endpoints, logging,
+//! shutdown and startup errors.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -92,7 +92,7 @@ fn get(addr: &str, path: &str) -> String {
 }
 
 #[test]
-fn it_shows_itself_and_ends_clean_on_either_signal() {
+fn the_daemon_serves_http_and_exits_cleanly_on_sigterm_and_sigint() {
     for name in ["TERM", "INT"] {
         let mut daemon = Daemon::start("bind = \"127.0.0.1:0\"", "");
         let addr = daemon.addr();
@@ -116,7 +116,7 @@ fn it_shows_itself_and_ends_clean_on_either_signal() {
 }
 
 #[test]
-fn a_port_in_use_is_said_and_exits_with_1() {
+fn a_port_in_use_is_reported_and_exits_with_1() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap();
     let mut daemon = Daemon::start(&format!("bind = \"{addr}\""), "");
@@ -129,7 +129,7 @@ fn a_port_in_use_is_said_and_exits_with_1() {
 }
 
 #[test]
-fn a_token_or_a_certificate_that_is_not_there_is_said_and_exits_with_78() {
+fn a_missing_token_or_certificate_file_is_reported_and_exits_with_78() {
     let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/keys");
     let bind = "bind = \"127.0.0.1:0\"";
     for (http, parts) in [
@@ -166,7 +166,7 @@ fn json_logs_are_one_object_per_line() {
 }
 
 #[test]
-fn the_command_line_explains_itself() {
+fn help_version_and_usage_errors_are_informative() {
     for (args, code, parts) in [
         (
             vec!["--help"],
@@ -204,7 +204,7 @@ fn the_command_line_explains_itself() {
 }
 
 #[test]
-fn released_log_filters_select_lines_with_released_targets() {
+fn log_filters_and_targets_of_released_versions_still_work() {
     for (format, target) in [
         ("text", " truemirror::kafka::contact: "),
         ("json", r#""target":"truemirror::kafka::contact""#),

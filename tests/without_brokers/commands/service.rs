@@ -1,5 +1,5 @@
-//! The process as a service manager sees it: the report of its start, the priorities of its lines,
-//! its readiness, and a reload with a wrong file.
+//! Tests the process as systemd or Kubernetes sees it: the startup notification, journal
+//! priorities, the readiness endpoint, and a reload that refers to a missing file.
 
 use std::fs;
 use std::net::TcpListener;
@@ -32,7 +32,7 @@ fn config(source: &str, destination: &str) -> String {
 }
 
 #[test]
-fn the_start_is_reported_while_both_clusters_are_silent() {
+fn systemd_is_notified_of_startup_while_both_clusters_are_unresponsive() {
     let [(_source, source), (_destination, destination)] = [silent_server(), silent_server()];
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
@@ -49,7 +49,7 @@ fn the_start_is_reported_while_both_clusters_are_silent() {
 }
 
 #[test]
-fn only_lines_for_the_journal_have_their_priority() {
+fn log_lines_have_a_priority_prefix_only_when_written_to_the_journal() {
     let [(_source, source), (_destination, destination)] = [silent_server(), silent_server()];
     let dir = tempfile::tempdir().unwrap();
     let [file, log] = ["t.toml", "log"].map(|name| dir.path().join(name));
@@ -84,7 +84,7 @@ fn only_lines_for_the_journal_have_their_priority() {
 }
 
 #[tokio::test]
-async fn a_changed_mirror_waits_for_the_file_that_it_names() {
+async fn a_reload_waits_until_a_referenced_password_file_exists() {
     const RELOADED: &str = "truemirror_config_last_reload_successful";
     let [(_source, source), (_destination, destination)] = [silent_server(), silent_server()];
     let dir = tempfile::tempdir().unwrap();
@@ -111,7 +111,7 @@ async fn a_changed_mirror_waits_for_the_file_that_it_names() {
 }
 
 #[tokio::test]
-async fn a_new_process_names_its_silent_source_and_not_the_destination() {
+async fn readyz_reports_an_unresponsive_source_and_not_the_healthy_destination() {
     let advertised = Arc::new(OnceLock::new());
     let known = Arc::clone(&advertised);
     let broker = FakeBroker::start(Box::new(move |asked| {

@@ -1,5 +1,5 @@
-//! `truemirror user` as people run it: what it prints is what a listener reads. Must not need a
-//! broker, nor the daemon.
+//! Tests `truemirror user`, which prints an entry for the users file with which the daemon
+//! authenticates operators. The daemon must be able to load what it prints.
 
 use std::fs::File;
 use std::io::Write;
@@ -20,7 +20,7 @@ fn user(arguments: &[&str], input: &[u8]) -> Output {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // Nobody reads it where the command line is wrong.
+    // The write may fail, because the command does not read stdin if its arguments are invalid.
     child.stdin.take().unwrap().write_all(input).ok();
     child.wait_with_output().unwrap()
 }
@@ -34,7 +34,7 @@ fn read(entries: &[u8], name: &str) -> User {
 }
 
 #[test]
-fn what_it_prints_is_a_users_file() {
+fn the_output_is_a_valid_users_file() {
     let mut file = Vec::new();
     for arguments in [
         &["alice", "--role", "operator"][..],
@@ -76,7 +76,7 @@ fn what_it_prints_is_a_users_file() {
 }
 
 #[test]
-fn what_is_wrong_is_said_and_nothing_is_printed() {
+fn invalid_arguments_or_passwords_are_reported_and_no_entry_is_printed() {
     let long = "x".repeat(1025);
     for (arguments, input, code, part) in [
         (
@@ -131,7 +131,7 @@ fn what_is_wrong_is_said_and_nothing_is_printed() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_written_is_not_passed_over() {
+fn a_failure_to_write_the_entry_is_reported() {
     let output = Command::new(env!("CARGO_BIN_EXE_truemirror"))
         .args(["user", "alice", "--role", "peer", "--certificate"])
         .stdout(File::options().write(true).open("/dev/full").unwrap())
@@ -146,8 +146,8 @@ fn an_entry_that_cannot_be_written_is_not_passed_over() {
 }
 
 #[test]
-fn a_terminal_is_asked_twice_and_shows_nothing_with_python() {
-    // Python is there for other tests too, and has terminals of its own to give.
+fn the_password_is_prompted_for_twice_without_echo_with_python() {
+    // Other tests need Python too, and it can create a pseudo-terminal.
     const SCRIPT: &str = r#"
 import os, pty, subprocess, sys, termios, time
 command, first, second = sys.argv[1:]

@@ -1,5 +1,7 @@
-//! The listener against peers of every kind: slow, broken, hostile, ordinary Kafka clients, and
-//! another implementation of the protocol. Must not need a broker, nor the daemon.
+//! Tests the *listener*, the Kafka-protocol port on which truemirror accepts requests from
+//! operators and other processes. Its peers here are slow, broken or hostile clients, an ordinary
+//! Kafka client, and a second implementation of the protocol. A fake service stands in for the
+//! daemon.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -38,8 +40,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A deadline that no test reaches, so it cannot cause the result.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// A service whose answer depends on the mirror that is asked for: "never" has none, "slow" one
-/// after 200 ms, "big" a big one; all others get theirs at once.
+/// A service whose response depends on the requested mirror: "never" gets none, "slow" gets one
+/// after 200 ms, and "big" gets a large one. All others get theirs immediately.
 #[derive(Clone, Debug, Default)]
 struct Answers {
     active: Arc<AtomicUsize>,
@@ -262,7 +264,7 @@ impl Listening {
         counted.collect()
     }
 
-    /// A call by a peer of good will.
+    /// Sends a well-formed ApiVersions request.
     async fn versions(&self) -> ApiVersionsResponse {
         let mut stream = self.connect().await;
         send(&mut stream, &ApiVersionsRequest::default(), 0, 1).await;
@@ -292,7 +294,7 @@ async fn send<R: Request>(stream: &mut TcpStream, request: &R, version: i16, cor
     stream.write_all(&bytes).await.unwrap();
 }
 
-/// The next answer: its correlation id, and what stands behind it.
+/// Reads the next response, and returns its correlation id and the rest of the frame.
 async fn frame(stream: &mut TcpStream) -> (i32, Reader) {
     let reading = async {
         let length = stream.read_i32().await.unwrap();
@@ -406,7 +408,7 @@ fn malformed() -> Vec<(String, Vec<u8>, &'static str, &'static str)> {
 }
 
 #[tokio::test]
-async fn each_malformed_frame_closes_its_connection_with_one_line_and_nothing_else() {
+async fn a_malformed_frame_closes_only_its_connection_and_logs_one_line() {
     for (name, bytes, reason, words) in malformed() {
         let listening = listening(ListenerOptions {
             frame_timeout: NEVER,
@@ -438,7 +440,7 @@ async fn each_malformed_frame_closes_its_connection_with_one_line_and_nothing_el
 }
 
 #[tokio::test]
-async fn floods_of_malformed_frames_cost_neither_memory_nor_log() {
+async fn a_flood_of_malformed_frames_grows_neither_memory_nor_the_log() {
     in_own_process(async || {
         let listening = listening(options()).await;
         let frames = malformed();
@@ -473,7 +475,7 @@ async fn floods_of_malformed_frames_cost_neither_memory_nor_log() {
 }
 
 #[tokio::test]
-async fn api_versions_of_the_future_are_answered_in_version_0_and_the_connection_lives() {
+async fn an_unknown_api_versions_version_gets_a_v0_response_and_stays_connected() {
     let listening = listening(options()).await;
     let mut stream = listening.connect().await;
     let fixtures = include_str!("../../data/frames.hex");
@@ -497,7 +499,7 @@ async fn api_versions_of_the_future_are_answered_in_version_0_and_the_connection
 }
 
 #[tokio::test]
-async fn a_null_client_id_and_unknown_tagged_fields_are_fine() {
+async fn a_null_client_id_and_unknown_tagged_fields_are_accepted() {
     let listening = listening(options()).await;
     for (name, bytes) in [
         ("a null client id", "0000000a 0012 0000 00000003 ffff"),
@@ -521,7 +523,7 @@ async fn a_null_client_id_and_unknown_tagged_fields_are_fine() {
 }
 
 #[tokio::test]
-async fn what_is_offered_reads_the_same_elsewhere_in_every_version() {
+async fn an_independent_codec_decodes_every_version_of_the_api_versions_response() {
     let listening = listening(options()).await;
     for version in 0..=4 {
         let mut frame = BytesMut::new();
@@ -563,11 +565,11 @@ async fn what_is_offered_reads_the_same_elsewhere_in_every_version() {
 }
 
 #[tokio::test]
-async fn a_good_request_in_front_of_a_bad_one_is_answered() {
+async fn a_valid_request_before_a_malformed_one_gets_its_response() {
     let listening = listening(options()).await;
     let mut bytes = encoded(&read_request("slow"), 0, 5).to_vec();
     bytes.extend_from_slice(&hex("0000000b7fff000000000001000178"));
-    // Behind the end nothing is read as a request.
+    // Nothing after the malformed frame is read as a request.
     bytes.extend_from_slice(&encoded(&read_request("x"), 0, 6));
     let got = listening.exchange(&bytes).await;
     let mut r = Reader::new(Bytes::from(got).slice(4..));
@@ -577,7 +579,7 @@ async fn a_good_request_in_front_of_a_bad_one_is_answered() {
 }
 
 #[tokio::test]
-async fn split_frames_get_the_answers_of_whole_ones() {
+async fn a_request_split_at_any_byte_gets_its_response() {
     let listening = listening(options()).await;
     let mut bytes = encoded(&ApiVersionsRequest::default(), 0, 1).to_vec();
     bytes.extend_from_slice(&encoded(&read_request("x"), 0, 2));
@@ -608,14 +610,14 @@ async fn twenty_pipelined(answer_timeout: Duration) -> (Listening, TcpStream) {
 }
 
 #[tokio::test]
-async fn answers_do_not_wait_for_a_later_request() {
+async fn responses_do_not_wait_for_a_later_request() {
     let (_listening, mut stream) = twenty_pipelined(NEVER).await;
     for number in 0..7 {
         assert_eq!(frame(&mut stream).await.0, number);
     }
 }
 
-/// A request without an answer must not hold up later requests for ever.
+/// A request that never completes must not block later requests forever.
 #[tokio::test]
 async fn twenty_pipelined_requests_are_all_answered_in_order() {
     const LIMIT: Duration = Duration::from_secs(4);
@@ -637,7 +639,7 @@ async fn twenty_pipelined_requests_are_all_answered_in_order() {
 }
 
 #[tokio::test]
-async fn requests_are_worked_on_side_by_side_and_answered_in_order() {
+async fn requests_are_processed_concurrently_and_answered_in_order() {
     let listening = listening(ListenerOptions {
         max_in_flight: 4,
         ..options()
@@ -656,7 +658,7 @@ async fn requests_are_worked_on_side_by_side_and_answered_in_order() {
 }
 
 #[tokio::test]
-async fn bytes_of_requests_in_flight_have_a_limit() {
+async fn the_bytes_of_in_flight_requests_are_limited() {
     let listening = listening(ListenerOptions {
         request_max_bytes: 100_000,
         ..options()
@@ -690,10 +692,10 @@ async fn bytes_of_requests_in_flight_have_a_limit() {
 }
 
 #[tokio::test]
-async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
+async fn slow_senders_are_closed_at_the_deadline_without_affecting_other_clients() {
     let listening = listening(ListenerOptions {
         connections: 40,
-        // All have come by then.
+        // All peers have connected by then.
         frame_timeout: 4 * SECOND,
         ..options()
     })
@@ -703,8 +705,8 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
         let address = listening.address;
         peers.spawn(async move {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            // Half of the peers are silent. The others send a frame of 4,096 bytes, which takes
-            // longer than HANG.
+            // Half of the peers send nothing. The others trickle a frame of 4,096 bytes, which
+            // takes longer than HANG.
             if number % 2 == 0 {
                 stream.write_all(&[0, 0, 16, 0]).await.ok();
             }
@@ -728,7 +730,7 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
             timeout(HANG, dripping).await.expect("closed");
         });
     }
-    // Another address has its half of the places.
+    // One address may use only half of the connections, so another address can still connect.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut other = socket.connect(listening.address).await.unwrap();
@@ -749,7 +751,7 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
 }
 
 #[tokio::test]
-async fn the_oldest_idle_connection_makes_room_and_a_busy_one_stays() {
+async fn at_the_connection_limit_the_oldest_idle_connection_is_closed() {
     let listening = listening(ListenerOptions {
         connections: 4,
         answer_timeout: NEVER,
@@ -775,7 +777,7 @@ async fn the_oldest_idle_connection_makes_room_and_a_busy_one_stays() {
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_closed_without_a_line() {
+async fn an_idle_connection_is_closed_without_a_log_line() {
     let listening = listening(ListenerOptions {
         idle_timeout: Duration::from_millis(300),
         ..options()
@@ -786,7 +788,7 @@ async fn a_silent_peer_is_closed_without_a_line() {
     send(&mut stream, &read_request("slow"), 0, 1).await;
     frame(&mut stream).await;
     assert!(until_closed(&mut stream).await.is_empty());
-    // The answer comes after 200 ms, and then there is silence.
+    // The response arrives after 200 ms, and then the connection is idle.
     let took = start.elapsed();
     assert!(took > Duration::from_millis(450), "{took:?}");
     assert_eq!(listening.log.lines(), Vec::<String>::new());
@@ -825,7 +827,7 @@ async fn a_slow_reader_is_closed_at_the_deadline() {
 }
 
 #[tokio::test]
-async fn at_the_end_what_is_worked_on_is_still_answered() {
+async fn in_flight_requests_are_completed_at_shutdown() {
     let mut listening = listening(options()).await;
     let mut stream = listening.connect().await;
     send(&mut stream, &read_request("slow"), 0, 1).await;
@@ -844,7 +846,7 @@ async fn at_the_end_what_is_worked_on_is_still_answered() {
 }
 
 #[tokio::test]
-async fn requests_are_counted_by_call_and_error() {
+async fn requests_are_counted_by_api_and_error_code() {
     let listening = listening(options()).await;
     let mut stream = listening.connect().await;
     send(&mut stream, &read_request("x"), 0, 1).await;
@@ -872,9 +874,9 @@ async fn requests_are_counted_by_call_and_error() {
     assert_eq!(listening.metrics.listener_connections.get(), 1);
 }
 
-/// An ordinary client must not take the listener for a broker, nor flood it with requests.
+/// An ordinary client must not mistake the listener for a broker, or flood it with requests.
 #[tokio::test]
-async fn an_ordinary_client_ends_with_a_clear_error_and_does_not_loop_wildly() {
+async fn an_ordinary_kafka_client_gets_an_error_and_does_not_flood_the_listener() {
     let listening = listening(options()).await;
     let servers = listening.address.to_string();
     let mut asking = JoinSet::new();
@@ -897,12 +899,12 @@ async fn an_ordinary_client_ends_with_a_clear_error_and_does_not_loop_wildly() {
         .listener_requests
         .with_label_values(&["ApiVersions", "NONE"])
         .get();
-    // Connections that it makes again would be at 100 ms, 200 ms and so on.
+    // It would reconnect after 100 ms, 200 ms and so on.
     assert!((1..10).contains(&asked), "asked {asked} times: {error}");
     assert_eq!(listening.log.lines(), Vec::<String>::new());
 }
 
-/// The tables of the KIP, read by somebody else: a few lines of Python.
+/// A small Python client implements the schemas of KIP-1279 independently.
 #[tokio::test]
 async fn a_second_implementation_reads_and_writes_states_with_python() {
     let listening = listening(options()).await;

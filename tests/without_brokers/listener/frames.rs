@@ -1,8 +1,9 @@
-//! The frames of every mirror call, byte by byte from the tables of KIP-1279 and of
-//! `src/wire/mirror_rpc`, against the codec in both directions. Must not be made by the codec that
-//! it checks: the bytes are written by hand.
+//! Golden-byte tests for the mirror APIs that truemirror serves. Each request and response is
+//! written out byte by byte from the schemas of KIP-1279 and `src/wire/mirror_rpc`, and checked
+//! against the codec in both directions. The bytes must never be generated with the codec under
+//! test.
 //!
-//! A frame is text: hexadecimal bytes, quoted ASCII, and comments behind `#`.
+//! A frame is written as text: hexadecimal bytes, quoted ASCII, and comments after `#`.
 
 use std::sync::Arc;
 
@@ -68,7 +69,7 @@ fn request<R: Request + PartialEq + std::fmt::Debug>(version: i16, text: &str, r
     assert_eq!(header.decode_body::<R>(&mut r), Ok(request));
 }
 
-/// `text` is the answer `response` to an `R` in `version`, with correlation id 7.
+/// Checks that `text` is the encoding of `response` to an `R` in `version`, with correlation id 7.
 fn response<R: Request>(version: i16, text: &str, response: R::Response)
 where
     R::Response: PartialEq + std::fmt::Debug,
@@ -93,7 +94,7 @@ fn topics(names: &[&str]) -> Vec<MirrorTopicName> {
 }
 
 #[test]
-fn start_mirror_topics() {
+fn start_mirror_topics_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -171,7 +172,7 @@ fn start_mirror_topics() {
 }
 
 #[test]
-fn stop_mirror_topics() {
+fn stop_mirror_topics_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -241,7 +242,7 @@ fn stop_mirror_topics() {
 }
 
 #[test]
-fn pause_mirror_topics() {
+fn pause_mirror_topics_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -305,7 +306,7 @@ fn pause_mirror_topics() {
 }
 
 #[test]
-fn resume_mirror_topics() {
+fn resume_mirror_topics_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -369,7 +370,7 @@ fn resume_mirror_topics() {
 }
 
 #[test]
-fn delete_cluster_mirror() {
+fn delete_cluster_mirror_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -427,7 +428,7 @@ fn delete_cluster_mirror() {
 }
 
 #[test]
-fn recover_mirror_topics() {
+fn recover_mirror_topics_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -490,7 +491,7 @@ fn recover_mirror_topics() {
 }
 
 #[test]
-fn list_cluster_mirrors() {
+fn list_cluster_mirrors_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -542,7 +543,7 @@ fn list_cluster_mirrors() {
 }
 
 #[test]
-fn describe_cluster_mirrors() {
+fn describe_cluster_mirrors_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -800,7 +801,7 @@ fn describe_cluster_mirrors() {
 }
 
 #[test]
-fn read_mirror_states() {
+fn read_mirror_states_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -926,7 +927,7 @@ fn read_mirror_states() {
 }
 
 #[test]
-fn write_mirror_states() {
+fn write_mirror_states_matches_its_golden_bytes() {
     request(
         0,
         r##"
@@ -1055,7 +1056,7 @@ fn write_mirror_states() {
 }
 
 #[test]
-fn api_versions() {
+fn api_versions_matches_its_golden_bytes() {
     request(
         0,
         r##"

@@ -1,6 +1,7 @@
-//! Authentication and authorization at the listener: logins by another implementation,
-//! certificates, roles, and everything that can come before a login. Must not need a broker, nor
-//! the daemon.
+//! Tests authentication and authorization on the *listener*, the Kafka-protocol port on which
+//! truemirror accepts requests from operators and other processes: SASL, client certificates,
+//! roles, and arbitrary input before authentication. The last tests cover truemirror's own SASL
+//! client against a fake broker.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -171,7 +172,7 @@ impl Listening {
         }
     }
 
-    /// Our own client, logged in as this user, over TLS if there is any.
+    /// Connects with truemirror's own client as this user, over TLS if `tls` is set.
     async fn logged_in(&self, user: &str, password: &str, tls: bool) -> Result<Connection, String> {
         let security = Security {
             tls: tls.then(|| ClientTls {
@@ -244,9 +245,9 @@ fn encoded<R: Request>(request: &R, version: i16) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn nothing_is_answered_before_a_login_and_no_more_than_the_role_allows_after_it() {
+async fn requests_require_authentication_and_are_limited_by_the_users_role() {
     let listening = Listening::start(Tls::No, options()).await;
-    // (a) before a login: closed without an answer.
+    // Before authentication, the connection is closed without a response.
     let mut stream = TcpStream::connect(listening.address).await.unwrap();
     let write = encoded(&WriteMirrorStatesRequest::default(), 0);
     stream.write_all(&write).await.unwrap();
@@ -304,14 +305,14 @@ async fn nothing_is_answered_before_a_login_and_no_more_than_the_role_allows_aft
 }
 
 #[tokio::test]
-async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain_with_python() {
+async fn an_independent_client_authenticates_with_scram_or_plain_over_tls_with_python() {
     let plain = Listening::start(Tls::No, options()).await;
     let (code, answer) = plain
         .python(&["-", "SCRAM-SHA-512", "peter", PASSWORD])
         .await;
     assert_eq!(code, Some(0), "{answer}");
     assert_eq!(plain.written(), 1);
-    // A password is not sent over a connection that everybody can read.
+    // PLAIN is not accepted on an unencrypted connection.
     let (code, answer) = plain.python(&["-", "PLAIN", "peter", PASSWORD]).await;
     assert_eq!(
         (code, &answer["refused"]),
@@ -325,7 +326,7 @@ async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain_with_
     for mechanism in ["SCRAM-SHA-512", "PLAIN"] {
         let (code, answer) = secure.python(&[ca, mechanism, "peter", PASSWORD]).await;
         assert_eq!(code, Some(0), "{mechanism}: {answer}");
-        // Nobody learns which users there are.
+        // The error does not reveal which users exist.
         for (user, password) in [
             ("peter", "another"),
             ("nobody", PASSWORD),
@@ -341,7 +342,7 @@ async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain_with_
 }
 
 #[tokio::test]
-async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
+async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
     let listening = Listening::start(Tls::Both, options()).await;
     let security = |identity: Option<&crate::support::security::Identity>| Security {
         tls: Some(ClientTls {
@@ -363,7 +364,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
         .await;
     assert_eq!(write.unwrap().error_code, ErrorCode::NONE);
 
-    // Another one of the same authority is nobody, until it logs in.
+    // Another certificate from the same CA grants nothing until the client authenticates with SASL.
     let unknown = listening.authority.issue("sidecar-2", &[]);
     let connection = listening.connect(&security(Some(&unknown))).await.unwrap();
     let write = connection
@@ -375,8 +376,8 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
         (1, 1)
     );
 
-    // A certificate does not replace a password. A user with a password must log in with it, even
-    // if the certificate names that user.
+    // A certificate does not replace a password. A user with a password must authenticate with it,
+    // even if the certificate names that user.
     let peter = listening.authority.issue("peter", &[]);
     let connection = listening.connect(&security(Some(&peter))).await.unwrap();
     let write = connection
@@ -410,7 +411,7 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_tried_once_however_many_want_to_log_in_with_it() {
+async fn concurrent_connections_try_a_wrong_password_only_once() {
     let listening = Listening::start(Tls::No, options()).await;
     let secret = secret_file(listening.authority.directory(), "wrong");
     let security = Security {
@@ -430,7 +431,7 @@ async fn a_wrong_password_is_tried_once_however_many_want_to_log_in_with_it() {
 }
 
 #[tokio::test]
-async fn a_user_who_is_gone_from_the_file_is_out_and_a_new_one_gets_in() {
+async fn a_user_removed_from_the_file_is_disconnected_and_a_new_one_is_accepted() {
     let listening = Listening::start(Tls::No, options()).await;
     let connection = listening.logged_in("peter", PASSWORD, false).await.unwrap();
     let read = ReadMirrorStatesRequest::default();
@@ -438,7 +439,7 @@ async fn a_user_who_is_gone_from_the_file_is_out_and_a_new_one_gets_in() {
     let path = listening.authority.directory().join("users.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("[peter]", "[petra]")).unwrap();
-    // The next login looks at the file; without one it is looked at from time to time.
+    // The next authentication rereads the file. Otherwise it is reread periodically.
     let petra = listening.logged_in("petra", PASSWORD, false).await.unwrap();
     assert!(petra.call(&read, HANG).await.is_ok());
     assert!(connection.call(&read, HANG).await.is_err());
@@ -454,7 +455,7 @@ async fn a_user_who_is_gone_from_the_file_is_out_and_a_new_one_gets_in() {
 }
 
 #[tokio::test]
-async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
+async fn an_invalid_server_certificate_is_reported_with_the_reason() {
     for (hosts, year, said) in [
         (
             "kafka.example.org",
@@ -504,12 +505,12 @@ async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_the_listener_that_is_replaced_is_shown_to_the_next_who_comes() {
+async fn a_replaced_server_certificate_is_used_for_the_next_connection() {
     let authority = Authority::new("authority");
     let shown = authority.issue("listener", &["127.0.0.1"]);
     let listening = Listening::start_as(&shown, authority, Tls::Server, options()).await;
     assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
-    // Half of a pair changes nothing.
+    // A new certificate without its key changes nothing.
     let other = Authority::new("another one");
     let next = other.issue("next", &["127.0.0.1"]);
     std::fs::copy(&next.cert_file, &shown.cert_file).unwrap();
@@ -525,7 +526,7 @@ async fn a_certificate_of_the_listener_that_is_replaced_is_shown_to_the_next_who
 }
 
 #[tokio::test]
-async fn plain_at_a_tls_listener_and_tls_at_a_plain_one_are_told_apart() {
+async fn a_tls_mismatch_between_client_and_listener_is_reported_in_both_directions() {
     let patient = || ListenerOptions {
         frame_timeout: NEVER,
         login_timeout: NEVER,
@@ -542,7 +543,7 @@ async fn plain_at_a_tls_listener_and_tls_at_a_plain_one_are_told_apart() {
 }
 
 #[tokio::test]
-async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
+async fn unauthenticated_clients_are_limited_in_time_size_and_request_count() {
     let hurried = ListenerOptions {
         login_timeout: Duration::from_secs(2),
         ..options()
@@ -564,7 +565,7 @@ async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
         .ok();
     assert_eq!((got.len(), listening.rejected("oversized")), (0, 1));
 
-    // A client that asks for the versions for ever.
+    // A client that keeps sending ApiVersions.
     let mut chatty = TcpStream::connect(listening.address).await.unwrap();
     let asks = encoded(&ApiVersionsRequest::default(), 4).repeat(20);
     chatty.write_all(&asks).await.unwrap();
@@ -575,7 +576,7 @@ async fn whoever_does_not_log_in_is_closed_in_time_and_can_send_little() {
     assert_eq!(listening.rejected("login"), 1);
 }
 
-/// Bytes before a login: frames that begin well, and any others.
+/// Generates input before authentication: frames with a valid beginning, and arbitrary bytes.
 fn before_login() -> impl Strategy<Value = Vec<u8>> {
     let bytes = || proptest::collection::vec(any::<u8>(), 0..200);
     let frame = |body: Vec<u8>| {
@@ -607,7 +608,7 @@ fn before_login() -> impl Strategy<Value = Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
+async fn arbitrary_bytes_before_authentication_only_close_the_connection() {
     let hurried = ListenerOptions {
         login_timeout: Duration::from_secs(5),
         ..options()
@@ -633,7 +634,7 @@ async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
         assert!(got.len() < 4_096, "{} bytes", got.len());
     }
     assert_eq!(listening.written(), 0);
-    // And it is as well as before.
+    // The listener still works.
     let peter = listening.logged_in("peter", PASSWORD, false).await.unwrap();
     let read = peter.call(&ReadMirrorStatesRequest::default(), HANG).await;
     assert!(read.is_ok());
@@ -641,8 +642,8 @@ async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
     assert!(!text.contains(PASSWORD));
 }
 
-/// A broker that lets everybody choose a mechanism and then says `message` to whatever comes, in
-/// sessions of this length.
+/// A broker that accepts any mechanism, and responds to every SaslAuthenticate with `message` and
+/// this session lifetime.
 async fn fake_broker(message: Vec<u8>, session: Duration) -> (SocketAddr, JoinSet<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -730,7 +731,7 @@ fn oauth(endpoint: &TokenEndpoint, secret: PathBuf) -> Security {
 }
 
 #[tokio::test]
-async fn a_token_comes_from_a_file_or_a_command_with_what_the_broker_wants_to_know_beside_it() {
+async fn an_oauth_token_is_read_from_a_file_or_a_command_and_sent_with_its_extensions() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("token");
     let print = format!("cat {}", file.display());
@@ -758,7 +759,7 @@ async fn a_token_comes_from_a_file_or_a_command_with_what_the_broker_wants_to_kn
     for token in origins() {
         login(good, token, &[]).await.unwrap();
     }
-    // This one refuses every token, and repeats the value of the extension.
+    // This broker rejects every token, and echoes the value of the extension.
     let (bad, _bad) = fake_broker(b"refused for NONCE".to_vec(), Duration::ZERO).await;
     for token in origins() {
         let error = login(bad, token, &[("r", "pool-7")]).await.unwrap_err();
@@ -768,7 +769,7 @@ async fn a_token_comes_from_a_file_or_a_command_with_what_the_broker_wants_to_kn
 }
 
 #[tokio::test]
-async fn a_wrong_client_secret_is_shown_to_the_token_endpoint_once() {
+async fn a_wrong_client_secret_is_sent_to_the_token_endpoint_only_once() {
     let endpoint = TokenEndpoint::start(60).await;
     let (address, _task) = fake_broker(Vec::new(), Duration::ZERO).await;
     let directory = tempfile::tempdir().unwrap();
@@ -785,9 +786,9 @@ async fn a_wrong_client_secret_is_shown_to_the_token_endpoint_once() {
 }
 
 #[tokio::test]
-async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_session_lasts() {
+async fn token_renewal_is_retried_while_the_sasl_session_lasts() {
     let endpoint = TokenEndpoint::start(1).await;
-    // A renewal begins when half is over at the earliest, and is tried again every 0.8 s.
+    // A renewal begins after half of the session at the earliest, and is retried every 0.8 s.
     let (address, _task) = fake_broker(Vec::new(), Duration::from_secs(16)).await;
     let directory = tempfile::tempdir().unwrap();
     let security = oauth(&endpoint, secret_file(directory.path(), PASSWORD));
@@ -801,7 +802,7 @@ async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_ses
     })
     .await;
     assert_eq!(endpoint.refused(), 3);
-    // On the connection that was there all the time.
+    // The original connection is still usable.
     let answer = connection
         .call(&ApiVersionsRequest::default(), HANG)
         .await
@@ -810,7 +811,7 @@ async fn a_token_endpoint_that_is_away_at_a_renewal_is_asked_again_while_the_ses
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_trusted_yet_can_ask_for_little() {
+async fn an_unauthenticated_server_cannot_make_the_client_use_much_memory_or_cpu() {
     in_own_process(async || {
         let huge = vec![b'x'; 10 << 20];
         let iterations = |count: &str| format!("r=NONCEmore,s=QUJDREVGR0hJSktMTU5PUA==,i={count}");

@@ -1,4 +1,5 @@
-//! The listener for operators and other processes.
+//! Tests the listener, the Kafka-protocol port on which truemirror accepts requests from operators
+//! and other processes.
 
 mod connections;
 mod frames;

@@ -1,6 +1,6 @@
-//! The alert rules that we ship: that Prometheus reads them, that they speak of metrics and labels
-//! that there are, and that they fire when they should, and only then. `promtool` evaluates them.
-//! Must not need a broker. `tests/with_brokers` has a test with a server.
+//! Tests the shipped Prometheus alert rules with `promtool`: they must parse, refer only to
+//! existing metrics and labels, and fire exactly when they should. `tests/with_brokers` also tests
+//! them on a real Prometheus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -88,7 +88,7 @@ fn parse(text: &str) -> Scrape {
         .collect()
 }
 
-/// So many days after the first minute of a test, which is 1970 for `promtool`.
+/// The timestamp this many days after the start of a test, which is 1970 for `promtool`.
 const fn in_days(days: i64) -> i64 {
     days * 86_400
 }
@@ -266,11 +266,11 @@ fn faults() -> Vec<(
     ]
 }
 
-/// The minute before which all is well.
+/// The minute at which the fault begins.
 const FAULT: usize = 30;
 
-/// Series with a value for each minute: first those of one scrape, then those of another. Counters
-/// go on growing if `again` is true.
+/// Builds series with one value per minute: first those of one scrape, then those of another.
+/// Counters keep growing if `again` is true.
 fn series(before: &str, after: &str, again: bool) -> Vec<Value> {
     let first = parse(before);
     let then = parse(after);
@@ -336,13 +336,13 @@ fn every_alert_fires_on_its_fault_and_no_other_does() {
             "input_series": series(&before, &after, true),
             "promql_expr_test": [
                 firing(FAULT - 1, &by, &[]),
-                // Nobody is paged for what is over in a moment.
+                // A brief fault must not page anyone.
                 firing(FAULT, &by, &[]),
                 firing(FAULT + 45, &by, &[expected]),
             ],
         }));
     }
-    // One failed round and one repeated append are no fault.
+    // One failed sync round and one repeated append raise no alert.
     let metrics = healthy();
     let before = exposed(&metrics);
     let failures = &metrics.sync_failures;
@@ -355,7 +355,7 @@ fn every_alert_fires_on_its_fault_and_no_other_does() {
         "input_series": series(&before, &exposed(&metrics), false),
         "promql_expr_test": minutes.map(|minute| firing(minute, "", &[])).collect::<Vec<_>>(),
     }));
-    // Nor is a silent source after a failover.
+    // Neither does an unreachable source after a failover.
     let metrics = healthy();
     metrics.count_partitions("m", [PartitionState::Stopped]);
     let source = &metrics.source_last_contact_seconds;
@@ -432,7 +432,7 @@ fn a_dead_process_raises_an_alert_and_a_replaced_one_does_not() {
 }
 
 #[test]
-fn the_board_counts_no_partition_as_mirroring_while_a_cluster_is_silent() {
+fn the_dashboard_counts_no_partition_as_mirroring_while_a_cluster_is_unreachable() {
     let board: Value =
         serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
     let mut panels = board["panels"].as_array().unwrap().iter();
@@ -471,7 +471,7 @@ fn evaluate(tests: &[Value]) {
 }
 
 #[test]
-fn alerts_speak_of_metrics_and_labels_that_there_are() {
+fn alerts_refer_only_to_existing_metrics_and_labels() {
     // The labels of each metric: those of a series, once each has one.
     let metrics = healthy();
     let exposed = exposed(&metrics);
@@ -502,7 +502,7 @@ fn alerts_speak_of_metrics_and_labels_that_there_are() {
 }
 
 #[test]
-fn alerts_say_how_bad_it_is_and_what_to_do() {
+fn every_alert_has_a_severity_a_description_and_a_runbook_entry() {
     let duration = Regex::new("^[1-9][0-9]*[smh]$").unwrap();
     let page = include_str!("../../../docs/runbook/alerts.md");
     for rule in rules() {
@@ -522,7 +522,7 @@ fn alerts_say_how_bad_it_is_and_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_daemon_that_reaches_nothing_is_not_loaded_and_says_for_how_long() {
+async fn a_daemon_without_clusters_reports_unloaded_state_and_growing_contact_ages() {
     let nowhere = || format!("127.0.0.1:{}", process::free_port());
     let mut daemon = Daemon::start(&config(&nowhere(), &nowhere(), &["t"], ""));
     let first = parse(&daemon.metrics().await.unwrap());

@@ -1,4 +1,5 @@
-//! The Grafana board: that it speaks of metrics and labels that there are.
+//! Checks that the shipped Grafana dashboard refers only to metrics and labels that truemirror
+//! declares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ fn declared() -> BTreeMap<String, BTreeSet<String>> {
     found
 }
 
-/// Every object of the board that has a query, and its variables.
+/// Collects the query and the legend of every panel and variable of the dashboard.
 fn queries(value: &Value, found: &mut Vec<(String, String)>) {
     let text = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
     match value {
@@ -47,7 +48,7 @@ fn queries(value: &Value, found: &mut Vec<(String, String)>) {
 }
 
 #[test]
-fn the_board_speaks_of_metrics_and_labels_that_there_are() {
+fn the_dashboard_refers_only_to_existing_metrics_and_labels() {
     let board: Value =
         serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! Alert rules, the Grafana board and the status page.
+//! Tests the alert rules, the Grafana dashboard and the HTML status page.
 
 mod alerts;
 mod board;

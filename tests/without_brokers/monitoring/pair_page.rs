@@ -1,4 +1,5 @@
-//! The status page of a pair in a real browser, at both sites. Must not need a broker.
+//! Tests the HTML status page of a pair (two mirrors in opposite directions between the clusters
+//! `eu` and `us`) in a real browser, as seen at both sites. The data behind the page is scripted.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::support::browser::{PHONE, commands, document_with, shown, text};
 /// The responses of a process of a pair whose clients use eu.
 struct Site {
     status: Status,
-    /// The verdict on the direction from eu to us.
+    /// The readiness report for the direction from `eu` to `us`.
     copying: Value,
     idle: Value,
     applications: Value,
@@ -96,7 +97,7 @@ fn assert_has(page: &str, parts: &[&str]) {
 }
 
 #[tokio::test]
-async fn both_sites_show_the_direction_that_copies_and_not_the_idle_mirror() {
+async fn both_sites_show_the_active_direction_and_not_the_idle_mirror() {
     for (site, charts) in [("eu", 0), ("us", 2)] {
         let page = Site::healthy(site).open(&[]).await;
 
@@ -123,7 +124,7 @@ async fn both_sites_show_the_direction_that_copies_and_not_the_idle_mirror() {
 }
 
 #[tokio::test]
-async fn an_age_that_only_the_standby_knows_is_not_green_and_names_its_host() {
+async fn an_unknown_offset_age_is_not_green_and_points_to_the_standbys_host() {
     let mut site = Site::healthy("eu");
     site.copying["commit_age_seconds"] = Value::Null;
 
@@ -141,7 +142,7 @@ async fn an_age_that_only_the_standby_knows_is_not_green_and_names_its_host() {
 }
 
 #[tokio::test]
-async fn each_topic_and_group_has_its_cluster_and_a_client_id_stays_text() {
+async fn topics_and_groups_show_their_cluster_and_client_ids_are_escaped() {
     let mut site = Site::healthy("us");
     site.applications = json!([{
         "mirror": "eu-to-us",
@@ -172,7 +173,7 @@ async fn each_topic_and_group_has_its_cluster_and_a_client_id_stays_text() {
 }
 
 #[tokio::test]
-async fn only_a_web_address_becomes_the_link_to_the_other_site() {
+async fn only_an_http_url_becomes_the_link_to_the_other_site() {
     let mut site = Site::healthy("eu");
     site.copying["processes"] = json!([
         { "page": "javascript:alert(1)" },
@@ -186,7 +187,7 @@ async fn only_a_web_address_becomes_the_link_to_the_other_site() {
 }
 
 #[tokio::test]
-async fn the_arrow_has_the_colour_and_the_word_of_its_worst_partition() {
+async fn the_mirroring_arrow_shows_the_state_of_the_worst_partition() {
     let counts = |failed: u8, under_repair: u8| {
         let by_state = json!({ "FAILED": failed, "PAUSED": 1, "MIRRORING": 2 });
         json!({ "by_state": by_state, "under_repair": under_repair })
@@ -210,7 +211,7 @@ async fn the_arrow_has_the_colour_and_the_word_of_its_worst_partition() {
 }
 
 #[tokio::test]
-async fn a_cause_has_one_card_with_the_same_command_at_both_sites() {
+async fn one_failure_cause_is_shown_as_one_card_at_both_sites() {
     for name in ["eu", "us"] {
         let mut site = Site::healthy(name);
         let partition = &mut site.status.mirrors[0].partitions[0];
@@ -234,7 +235,7 @@ async fn a_cause_has_one_card_with_the_same_command_at_both_sites() {
 }
 
 #[tokio::test]
-async fn the_headline_changes_with_the_failover() {
+async fn the_headline_changes_after_a_failover() {
     let mut before = Site::healthy("us");
     before.copying["source"]["answers"] = json!(false);
     before.copying["findings"] = json!([{
@@ -263,7 +264,7 @@ async fn the_headline_changes_with_the_failover() {
 }
 
 #[tokio::test]
-async fn no_cluster_is_called_active_before_the_first_topic() {
+async fn no_cluster_is_shown_as_active_before_the_first_topic() {
     let mut site = Site::healthy("eu");
     site.copying["source"]["active_topics"] = json!(0);
     site.idle["destination"]["active_topics"] = json!(0);
@@ -275,7 +276,7 @@ async fn no_cluster_is_called_active_before_the_first_topic() {
 }
 
 #[tokio::test]
-async fn on_a_phone_a_topic_is_one_entry_with_its_worst_state() {
+async fn the_phone_layout_shows_one_entry_per_topic_with_its_worst_state() {
     let mut site = Site::healthy("us");
     site.status.mirrors[0].partitions[3].state = PartitionState::Failed;
 

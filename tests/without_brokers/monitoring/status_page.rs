@@ -1,4 +1,5 @@
-//! The status page in a real browser, and the Grafana board. Must not need a broker.
+//! Tests the HTML status page in a real browser. The data behind the page is scripted, so no broker
+//! is needed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,7 +26,7 @@ use truemirror_wire::mirror_rpc::{
 
 use crate::support::browser::{commands, document, shown, text};
 
-/// An endpoint that shows `status`, and no verdict, until the set is dropped.
+/// Serves `status`, without a readiness report, until the returned set is dropped.
 async fn served(
     status: Status,
     peers: Vec<PeerResponse>,
@@ -83,7 +84,7 @@ fn cluster(reachable: bool) -> ClusterStatus {
     }
 }
 
-/// A mirror of topics with ten partitions each, all of them well.
+/// A healthy mirror of topics with ten partitions each.
 pub(super) fn healthy(partitions: i32) -> Status {
     let one = |index: i32| PartitionStatus {
         source_last_stable_offset: Some(40_018),
@@ -128,7 +129,7 @@ pub(super) fn healthy(partitions: i32) -> Status {
 }
 
 #[tokio::test]
-async fn a_healthy_mirror_is_said_in_the_first_line() {
+async fn the_headline_summarizes_a_healthy_mirror() {
     let mut status = healthy(312);
     status.mirrors[0].partitions[7].lag_records = Some(1_204);
     let page = opened(status, Access::default(), "#topic=ORDERS-3").await;
@@ -161,7 +162,7 @@ async fn a_healthy_mirror_is_said_in_the_first_line() {
 }
 
 #[tokio::test]
-async fn names_and_reasons_are_text_whatever_they_contain() {
+async fn html_in_names_and_reasons_is_escaped() {
     let markup = "<img src=x onerror=alert(1)><b>'\"&amp;`x`</b>";
     let escaped = "&lt;img src=x onerror=alert(1)&gt;&lt;b&gt;'\"&amp;amp;`x`&lt;/b&gt;";
     let mut status = healthy(2);
@@ -212,7 +213,7 @@ async fn names_and_reasons_are_text_whatever_they_contain() {
 }
 
 #[tokio::test]
-async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
+async fn a_repair_blocked_by_a_missing_permission_gets_no_advice_to_delete_the_topic() {
     let mut status = healthy(1);
     let failed = &mut status.mirrors[0].partitions[0];
     failed.state = PartitionState::Failed;
@@ -230,7 +231,7 @@ async fn a_rescue_that_waits_for_a_right_gets_no_advice_to_delete() {
 }
 
 #[tokio::test]
-async fn a_slow_fill_has_its_remedy_and_a_quick_one_its_progress() {
+async fn slow_offset_filling_shows_a_remedy_and_fast_filling_shows_its_progress() {
     let mut status = healthy(30);
     for one in &mut status.mirrors[0].partitions {
         let (state, reason) = match &*one.topic {
@@ -269,7 +270,7 @@ async fn a_slow_fill_has_its_remedy_and_a_quick_one_its_progress() {
 }
 
 #[tokio::test]
-async fn a_dead_source_is_said_with_the_remedy() {
+async fn an_unreachable_source_is_shown_with_the_failover_command() {
     let mut status = healthy(10);
     let mirror = &mut status.mirrors[0];
     mirror.source = cluster(false);
@@ -300,7 +301,7 @@ async fn a_dead_source_is_said_with_the_remedy() {
 }
 
 #[tokio::test]
-async fn a_dead_source_is_no_obstacle_after_a_failover() {
+async fn an_unreachable_source_needs_no_action_after_a_failover() {
     let mut status = healthy(2);
     let mirror = &mut status.mirrors[0];
     mirror.source = cluster(false);
@@ -315,7 +316,7 @@ async fn a_dead_source_is_no_obstacle_after_a_failover() {
 }
 
 #[tokio::test]
-async fn a_reason_stands_once_and_its_commands_are_complete() {
+async fn partitions_with_the_same_reason_are_grouped_and_get_complete_commands() {
     let mut status = healthy(60);
     status.group.members[0].address = "127.0.0.1:9494".to_owned();
     let acls = |topic: &str| {
@@ -366,7 +367,7 @@ async fn a_reason_stands_once_and_its_commands_are_complete() {
 }
 
 #[tokio::test]
-async fn the_commands_of_reasons_are_offered_and_shell_code_is_not() {
+async fn commands_in_reasons_are_offered_for_copying_unless_they_contain_shell_code() {
     let start = "--bootstrap-server '[::1]:9092' --command-config admin---1-9092.properties";
     let offered = [
         r#"kafka-acls.sh START --add --allow-principal "User:${KAFKA_USER:?}" --operation Alter --cluster"#,
@@ -399,7 +400,7 @@ async fn the_commands_of_reasons_are_offered_and_shell_code_is_not() {
 }
 
 #[tokio::test]
-async fn held_configs_are_folded_and_only_those_that_differ() {
+async fn only_configs_that_a_failover_would_change_are_listed_in_a_collapsed_section() {
     let held = |topic: &str, retention: &str| HeldTopic {
         topic: topic.into(),
         restored_configs: vec![
@@ -424,7 +425,7 @@ async fn held_configs_are_folded_and_only_those_that_differ() {
 }
 
 #[tokio::test]
-async fn an_unknown_lag_is_unknown_and_no_zero() {
+async fn an_unknown_lag_is_shown_as_unknown_and_not_as_zero() {
     let mut status = healthy(3);
     let mirror = &mut status.mirrors[0];
     mirror.partitions[2].lag_records = None;
@@ -444,7 +445,7 @@ async fn an_unknown_lag_is_unknown_and_no_zero() {
 }
 
 #[tokio::test]
-async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
+async fn the_page_shows_the_loss_from_the_readiness_report_and_is_not_green_without_it() {
     let opened_with = async |source_answers: bool, loss: &str| {
         let verdict = json!({
             "mirror": "eu-to-us",
@@ -489,7 +490,7 @@ async fn the_loss_is_that_of_the_verdict_and_no_page_is_green_without_one() {
 }
 
 #[tokio::test]
-async fn the_first_line_has_the_figures_of_other_processes() {
+async fn the_headline_includes_the_partitions_of_other_processes() {
     let answer = |sidecar: &str, source_reachable| {
         let partition = DescribedMirrorPartition {
             state_value: "MIRRORING".into(),
@@ -542,7 +543,7 @@ async fn the_first_line_has_the_figures_of_other_processes() {
 }
 
 #[tokio::test]
-async fn five_thousand_partitions_are_few_elements() {
+async fn five_thousand_partitions_render_as_few_html_elements() {
     let page = opened(healthy(5_000), Access::default(), "").await;
     assert!(text(&page, "headline").starts_with("5,000 of 5,000 partitions are mirroring."));
     let elements = page.matches("</").count();
@@ -565,7 +566,7 @@ async fn five_thousand_partitions_are_few_elements() {
 }
 
 #[tokio::test]
-async fn the_page_asks_for_the_token() {
+async fn the_page_prompts_for_the_bearer_token() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "secret\n").unwrap();
     let token = BearerToken::new(&SecretSource::File(file.path().to_owned())).unwrap();
