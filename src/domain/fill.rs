@@ -1,39 +1,44 @@
-//! Chooses how offsets without records get into a copy, and estimates the time and the disk space
-//! of each way. Must not fill offsets.
+//! Records keep their source offsets, so the destination must get past the offsets that have no
+//! record. This file chooses how, and estimates the time and disk space. Such a range is a *prefix*
+//! (below the source's log start offset, in a new copy), a *gap* (records that expired before they
+//! were mirrored) or *holes* (between records). It is either filled with placeholder records
+//! (*fillers*), or skipped in a *takeover*, in which truemirror briefly leads the partition.
 //!
-//! | stretch | [`Method::Takeover`] | [`Method::Append`] | [`Method::ControlRecords`] |
+//! | range | [`Method::Takeover`] | [`Method::Append`] | [`Method::ControlRecords`] |
 //! |---|---|---|---|
 //! | prefix | jump | empty records | empty records |
 //! | gap | jump | empty records while no group reads, else control records | control records |
 //! | holes | left in the log | in bulk in the first copy of a compacted topic, else control records | control records |
 //!
-//! A stretch that is quick to append is appended under every method, except a gap in front of a
-//! backlog.
+//! A range that is quick to append is appended under every method, except a gap that is followed by
+//! a backlog.
 
 use std::time::Duration;
 
-/// The append machine gets at most this many offsets of a hole at once. Then the way is chosen
-/// again.
+/// The append machine receives at most this many offsets of a hole at once. Then the strategy is
+/// chosen again.
 pub const CONTROL_STEP: i64 = 250_000;
 
-/// So many records behind a gap can reach into a further segment. Control records have the time of
-/// the copy and stay in the first segment, so a broker would find no offset for the times of the
-/// further segments.
+/// This many records after a gap can extend into another segment. Control records carry the time at
+/// which they were written and stay in the first segment, so a lookup by timestamp would find no
+/// offset in the later segments.
 const BACKLOG: i64 = 1_000;
 
 /// The default of `mirror.fill.threshold`.
 pub const THRESHOLD: Duration = Duration::from_secs(10);
 
-/// Control records wait for the batch in front of them, and the next batch waits for them.
+/// The latency per hole: control records wait for the preceding batch, and the next batch waits for
+/// them.
 pub const HOLE_TIME: Duration = Duration::from_millis(1);
 
-/// The registration as a broker, the elections and the hand-back of a takeover.
+/// The fixed time of a takeover: registering as a broker, the elections, and handing the partitions
+/// back.
 pub const TAKEOVER_TIME: Duration = Duration::from_secs(2);
 
 /// The time that each partition adds to its takeover.
 pub const LED_PARTITION_TIME: Duration = Duration::from_millis(40);
 
-/// The speed and the size of a kind of filler, for each host of brokers.
+/// The speed and size of one kind of filler, per broker host.
 #[derive(Clone, Copy, Debug)]
 struct Rate {
     offsets_per_second: u64,
@@ -50,7 +55,7 @@ const EMPTY_RECORDS: Rate = Rate {
     bytes_per_hundred: 84,
 };
 
-/// The speed includes the pass of the cleaner.
+/// The speed includes the log cleaner's pass.
 const BULK_FILLERS: Rate = Rate {
     offsets_per_second: 1_100_000,
     bytes_per_hundred: 190,
@@ -80,13 +85,13 @@ impl Method {
     }
 }
 
-/// Says in the state topic that the log of a partition may hold fillers that consumers can see.
+/// Records in the state topic whether a partition's log may hold fillers that consumers can see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FillStage {
     /// The log has no such fillers.
     #[default]
     None,
-    /// A gap is filled with empty records, which a trim removes.
+    /// A gap is being filled with empty records, which DeleteRecords then removes.
     Prefix,
     /// Holes are filled in bulk.
     Filling,
@@ -115,8 +120,8 @@ impl FillStage {
         }
     }
 
-    /// The stage of a later version reads as `Cleaning`, which ends only when no replica has a
-    /// filler.
+    /// An unknown stage from a newer version reads as `Cleaning`, which ends only when no replica
+    /// has a filler.
     #[doc(hidden)]
     pub const fn from_number(number: i8) -> Self {
         match number {
@@ -129,10 +134,10 @@ impl FillStage {
     }
 }
 
-/// The place of offsets without records.
+/// Where the offsets without records are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// In front of the source's log, in a first copy.
+    /// Below the source's log start offset, in a new copy.
     Prefix,
     /// Between the end of a copy and the start of the source's log.
     Gap,
@@ -140,18 +145,18 @@ pub enum Kind {
     Holes,
 }
 
-/// How the copy passes offsets without records.
+/// How the copy gets past offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     /// truemirror leads the partition, and writes no filler.
     Leave,
-    /// Large batches of empty records, which a trim or the cleaner removes.
+    /// Large batches of empty records, which DeleteRecords or the log cleaner removes.
     Bulk,
     /// One control record for each offset.
     Control,
 }
 
-/// The offsets without records that lie ahead of a partition.
+/// The offsets without records that a partition still has to get past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stretch {
     pub kind: Kind,
@@ -194,7 +199,7 @@ impl Sample {
         self.holes = self.holes.saturating_add(offsets.min(1));
     }
 
-    /// The holes in `remaining` offsets that look like the sample.
+    /// Extrapolates the holes of the sample to `remaining` offsets.
     pub fn stretch(self, remaining: i64) -> Stretch {
         let remaining = count(remaining);
         Stretch {
@@ -205,7 +210,7 @@ impl Sample {
     }
 }
 
-/// The ways that are open to a partition now.
+/// The settings and conditions that determine which strategies a partition can use now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Means {
     pub method: Method,
@@ -213,26 +218,26 @@ pub struct Means {
     pub threshold: Duration,
     /// The number of partitions of the topic. They tend to be alike, and they share the brokers.
     pub partitions: u32,
-    /// The destination has not refused a takeover lately.
+    /// The destination has not rejected a takeover recently.
     pub may_lead: bool,
     /// No consumer will see a bulk filler.
     pub may_bulk: bool,
     /// The number of offsets in the source's log.
     pub source_offsets: i64,
-    /// The time for the holes of the stretch, at the measured speed of the destination.
+    /// The time for the holes of the range, at the measured speed of the destination.
     pub measured: Duration,
     /// A switch or a stop waits for the copy.
     pub is_awaited: bool,
 }
 
-/// True if control records for this stretch could make look-ups by time fail.
+/// True if control records for this range could break offset lookups by timestamp.
 pub fn spoils_times(stretch: Stretch, means: Means) -> bool {
     stretch.kind == Kind::Gap && means.source_offsets >= BACKLOG
 }
 
-/// Chooses the way in which the copy passes a stretch.
+/// Chooses how the copy gets past a range of offsets without records.
 pub fn choose(stretch: Stretch, means: Means) -> Way {
-    // A takeover is also the way for a stretch that has proved slower than its estimate.
+    // A takeover is also used for a range that has proved slower than estimated.
     let time_limit = if means.is_awaited {
         TAKEOVER_TIME
     } else {
@@ -253,15 +258,16 @@ pub fn choose(stretch: Stretch, means: Means) -> Way {
     }
 }
 
-/// True if plain appends would take the whole topic longer than the threshold. A partition with a
-/// tenth of the threshold or less is never slow, so that a short backlog of a wide topic starts no
-/// takeover.
+/// True if plain appends would take longer than the threshold for the whole topic. A partition that
+/// needs at most a tenth of the threshold is never slow, so that a short backlog in a topic with
+/// many partitions does not trigger a takeover.
 pub fn is_slow(stretch: Stretch, means: Means) -> bool {
     let time = cost(stretch, plain_way(stretch.kind)).time;
     time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
 }
 
-/// The way that needs neither controllers nor a cleaner, and that is always open.
+/// The strategy that is always available, because it needs neither the controllers nor the log
+/// cleaner.
 const fn plain_way(kind: Kind) -> Way {
     match kind {
         Kind::Prefix => Way::Bulk,
@@ -269,7 +275,7 @@ const fn plain_way(kind: Kind) -> Way {
     }
 }
 
-/// The cost of a stretch for one partition on one replica, without the records themselves.
+/// The cost of a range for one partition on one replica, excluding the records themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
     pub time: Duration,
@@ -305,16 +311,16 @@ pub fn cost(stretch: Stretch, way: Way) -> Cost {
     }
 }
 
-/// The progress of work on the offsets from `first` up to `end`, with the time that the rest takes
-/// at the speed so far.
+/// Describes the progress through the offsets from `first` up to `end`, with the remaining time at
+/// the speed so far.
 pub fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration) -> String {
     let done = count(reached.saturating_sub(first));
     let left = count(end.saturating_sub(reached));
     let last = end.saturating_sub(1);
     let text = format!("{what}, {first} to {last}: {left} left");
 
-    // The first few offsets tell no speed: a record in front of the first hole passes at once, and
-    // the rest would seem to take years.
+    // The first few offsets say nothing about the speed, and the rest would seem to take years. A
+    // record before the first hole, for example, is copied immediately.
     if done <= left / 1_000 {
         return text;
     }
@@ -384,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn each_method_has_its_way_for_a_slow_stretch() {
+    fn each_fill_method_chooses_its_strategy_for_a_large_offset_range() {
         use Way::{Bulk, Control, Leave};
         // The method, may_lead, may_bulk, and the ways of a prefix, a gap and holes.
         for (method, may_lead, may_bulk, wanted) in [
@@ -409,8 +415,8 @@ mod tests {
     }
 
     #[test]
-    fn a_stretch_is_slow_by_the_time_of_its_topic() {
-        // The stretch, the partitions of the topic, the threshold in seconds.
+    fn a_fill_is_slow_if_the_whole_topic_would_exceed_the_threshold() {
+        // The range, the topic's partition count, the threshold in seconds.
         for (stretch, partitions, threshold, wanted) in [
             (stretch(Kind::Prefix, 100_000_000, 1), 1, 10, false),
             (stretch(Kind::Prefix, 100_000_001, 1), 1, 10, true),
@@ -433,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_has_its_time_and_disk_space() {
+    fn estimates_the_time_and_disk_space_of_each_fill_strategy() {
         let changelog = stretch(Kind::Holes, 55_000_000, 60_000);
         let gap = stretch(Kind::Gap, 1_000_000_000, 1);
         for (stretch, way, wanted) in [
@@ -473,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_has_a_time_as_soon_as_there_is_a_speed() {
+    fn progress_shows_the_remaining_time_once_the_speed_is_known() {
         for (reached, end, wanted) in [
             (0, 100, "x, 0 to 99: 100 left"),
             (1, 2_000_000, "x, 0 to 1999999: 1999999 left"),
@@ -491,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rough_time_has_two_units() {
+    fn a_time_estimate_shows_its_two_largest_units() {
         for (millis, wanted) in [
             (1, "1s"),
             (60_000, "1m"),
@@ -505,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_stage_reads_as_cleaning() {
+    fn an_unknown_fill_stage_reads_as_cleaning() {
         for number in 0..=4 {
             assert_eq!(FillStage::from_number(number).number(), number);
         }
@@ -513,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_gap_in_front_of_a_backlog_gets_no_control_records() {
+    fn a_short_gap_before_a_backlog_is_not_filled_with_control_records() {
         let gap = Stretch::between(Kind::Gap, 5, 6);
         for (method, source_offsets, way) in [
             (Method::Append, 999, Way::Control),

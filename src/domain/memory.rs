@@ -1,5 +1,5 @@
-//! The memory that is needed beside the bytes of records. Must not count what is in use:
-//! `mirror/memory.rs` does.
+//! Formulas for memory sizing: how large a container must be, how a mirror divides its share of
+//! `limits.memory`, and the overhead of queued batches. `mirror/memory.rs` tracks the actual usage.
 
 /// The program, its threads and its connections.
 const PROCESS_BYTES: usize = 64 << 20;
@@ -7,19 +7,20 @@ const PROCESS_BYTES: usize = 64 << 20;
 /// The state, the metadata, the metrics and the status of a partition.
 const PARTITION_BYTES: usize = 12 << 10;
 
-/// The memory to give to the container of a process, for `limits.memory` and the partitions of all
-/// mirrors. The limit counts twice: the allocator keeps freed responses for a moment, and a batch
-/// that is encoded again is decompressed beside the limit.
+/// The memory that the container of a process needs, given `limits.memory` and the partitions of
+/// all mirrors. The limit counts twice: the allocator keeps freed responses for a moment, and a
+/// batch that is re-encoded is decompressed outside the limit.
 pub fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
     PROCESS_BYTES
         .saturating_add(limit_bytes.saturating_mul(2))
         .saturating_add(partitions.saturating_mul(PARTITION_BYTES))
 }
 
-/// Backlogs get this many sixteenths of a mirror's memory.
+/// Lagging partitions get this many sixteenths of a mirror's memory.
 pub const BACKLOG_SIXTEENTHS: usize = 13;
 
-/// The memory that a partition with records needs in a takeover.
+/// The memory needed per partition that receives records in a takeover, during which truemirror
+/// acts as its leader.
 const SERVED_PARTITION_BYTES: usize = 2 << 20;
 
 /// The part of a mirror's memory for a takeover.
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manual_states_the_rule_for_a_container() {
+    fn the_manual_states_the_container_memory_formula() {
         let rule = format!(
             "{} MiB + {} × `limits.memory` + {} KiB for each partition",
             container_bytes(0, 0) >> 20,

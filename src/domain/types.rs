@@ -1,4 +1,5 @@
-//! Basic types of Kafka. Must not have decisions.
+//! Kafka's basic types: ids, epochs, sequence numbers, topic partitions and the record batch
+//! header.
 //!
 //! Offsets are plain `i64`. Their names tell the cluster and the bound: `_end` is the next offset
 //! (exclusive), `_start` and `_offset` are inclusive.
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The most characters of a topic's name (`Topic.MAX_NAME_LENGTH`).
+/// The maximum length of a topic name (`Topic.MAX_NAME_LENGTH`).
 pub const LONGEST_NAME: usize = 249;
 
 /// A broker's `node.id` within one cluster.
@@ -292,7 +293,7 @@ mod tests {
 
     #[test]
     fn topic_ids_read_as_kafkas_tools_print_them() {
-        // `Uuid.ONE_UUID`, and the zero-based counting pattern by another base64.
+        // `Uuid.ONE_UUID`, and a counting pattern encoded by another base64 implementation.
         let mut one = [0; 16];
         one[15] = 1;
         let counting: [u8; 16] = std::array::from_fn(|index| u8::try_from(index * 17).unwrap());

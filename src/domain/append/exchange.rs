@@ -1,5 +1,10 @@
-//! The configuration, events and effects of the append machine, as values. Must not decide
-//! anything.
+//! The inputs and outputs of `AppendMachine`, the state machine that appends batches to one
+//! destination partition at their source offsets. Its driver performs the I/O that each `Effect`
+//! asks for, and reports the result. These types hold no logic.
+//!
+//! A *filler* is a control batch that occupies an offset with no record at the source. A *fence* is
+//! a filler with a bumped producer epoch. To *resume* is to read from the leader where the log
+//! ends.
 
 use std::time::Duration;
 
@@ -7,12 +12,11 @@ use thiserror::Error;
 
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
-/// For this long, requests may still arrive from a process that has ended or has lost its
-/// partitions.
+/// How long requests may still arrive from a process that has exited or lost its partitions.
 pub const DRAIN: Duration = Duration::from_millis(500);
 
-/// The broker's default of `producer.id.expiration.ms`, for a destination that does not tell its
-/// value.
+/// The broker's default for `producer.id.expiration.ms`, used if the destination does not report
+/// its value.
 pub const PRODUCER_EXPIRATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Kafka's error code for a request that the broker does not support.
@@ -29,9 +33,9 @@ pub struct AppendConfig {
     pub producer_id: ProducerId,
     /// The maximum number of Produce requests in flight, 1 to 5.
     pub max_in_flight: usize,
-    /// How long the log end must stand still after requests may have been left behind.
+    /// How long the log end offset must stay unchanged if earlier requests may still be in flight.
     pub drain: Duration,
-    /// The first pause after a failed read or a temporary refusal. It doubles up to
+    /// The initial backoff after a failed read or a retriable error. It doubles up to
     /// [`AppendConfig::max_pause`].
     pub first_pause: Duration,
     /// Longest pause between attempts to resume.
@@ -68,7 +72,7 @@ pub struct Span {
     pub max_timestamp: i64,
     /// Size of the whole batch.
     pub size_bytes: usize,
-    /// The number of the source's batches that are joined in it.
+    /// The number of source batches that were merged into this one.
     pub batches: u32,
 }
 
@@ -97,8 +101,8 @@ pub struct ProducerEntry {
     pub epoch: ProducerEpoch,
     /// Sequence of its last record; `None` right after a fence.
     pub last_sequence: Option<Sequence>,
-    /// The largest record timestamp of its last batch, in milliseconds. The broker forgets the
-    /// producer by this time.
+    /// The largest record timestamp of its last batch, in milliseconds. The broker expires the
+    /// producer based on this timestamp.
     pub last_timestamp: i64,
 }
 
@@ -126,7 +130,7 @@ pub enum Response {
     /// A temporary error, or one that the machine resolves by reading the log (not leader, too few
     /// replicas, sequence, epoch).
     Transient(i16),
-    /// An error that this batch gets every time (too large, no key, time out of range).
+    /// An error that no retry of this batch can fix (too large, no key, timestamp out of range).
     Refused(i16),
     /// No response: the outcome is unknown.
     Lost,
@@ -149,21 +153,21 @@ pub enum FillResponse {
 /// The result of the comparison of both logs below the log end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// Both logs have the same records at the same offsets, and adopted records are only below
-    /// ours.
+    /// Both logs have the same records at the same offsets, and any records that truemirror did not
+    /// write precede those that it wrote.
     Equal,
     /// They differ.
     Differs {
-        /// Where and how, in words.
+        /// A description of the difference and its position.
         reason: String,
-        /// The first different offset, if another destination topic would help.
+        /// The first offset that differs, if recreating the destination topic would help.
         offset: Option<i64>,
     },
     /// One side could not be read.
     Unavailable,
 }
 
-/// Why the machine stopped to append. Offsets are the destination's.
+/// Why the machine stopped appending. Offsets refer to the destination.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AppendFailure {
     /// Another program wrote into the partition.
@@ -202,12 +206,12 @@ pub enum AppendFailure {
     /// Source and destination hold different records.
     #[error("{reason}")]
     Differs {
-        /// Where and how, in words.
+        /// A description of the difference and its position.
         reason: String,
-        /// The first different offset, if another destination topic would help.
+        /// The first offset that differs, if recreating the destination topic would help.
         offset: Option<i64>,
     },
-    /// The destination refuses control batches.
+    /// The destination rejects control batches.
     #[error("{}", fill_denial(*offset, *code))]
     FillDenied {
         /// First offset to fill.
@@ -215,7 +219,7 @@ pub enum AppendFailure {
         /// Kafka error code.
         code: i16,
     },
-    /// The producer id has no epochs left, because each fence takes one.
+    /// The producer id has run out of epochs. Each fence uses one.
     #[error(
         "producer epoch {0} of this partition is used up; its producer id needs a new generation"
     )]
@@ -305,6 +309,6 @@ pub enum Effect {
         /// The number of offsets to fill.
         count: i64,
     },
-    /// The machine has stopped, because the partition cannot go on.
+    /// The machine has stopped, because the partition cannot be mirrored any further.
     Fail(AppendFailure),
 }

@@ -1,12 +1,15 @@
-//! Fills a hole in steps: silence, the fence, and the fillers behind it. Must not append batches.
+//! Fills a hole, a range of offsets with no records at the source, with control batches (*fillers*)
+//! so that later records keep their offsets. The machine first waits a quiet period for late
+//! requests. It then writes one filler with a bumped producer epoch (the *fence*), and then the
+//! remaining fillers.
 //!
-//! Control batches have no sequence, so the broker cannot refuse a late or repeated one. That is
-//! why only the owner of a partition fills, no other request of the partition is in flight
-//! meanwhile, and the result is read from the log.
+//! Control batches have no sequence number, so the broker cannot reject a late or duplicate one.
+//! That is why only the owner of a partition writes fillers, no other request for the partition is
+//! in flight meanwhile, and the result is read back from the log.
 //!
 //! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So
-//! fillers wait until the log in front of them is replicated. The response to a batch with acks=all
-//! proves this, or the high watermark does.
+//! fillers wait until the log before them is replicated. Either the response to a batch with
+//! acks=all or the high watermark proves this.
 
 use std::time::Duration;
 
@@ -24,10 +27,10 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FillStep {
-    /// Checks that the log ends at the cursor, once before and once after the silence. The second
-    /// check also waits for the followers.
+    /// Checks that the log ends at the cursor, once before and once after the quiet period. The
+    /// second check also waits for the followers.
     Checking { after_silence: bool },
-    /// Waits for the end of the silence, in which late requests may arrive.
+    /// Waits out the quiet period, during which late requests may arrive.
     Silence,
     /// Fillers are in flight; `fence` is true for the one with the raised epoch.
     Sent { fence: bool },
@@ -40,8 +43,8 @@ pub(super) enum FillStep {
 impl AppendMachine {
     /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of a
     /// partition may call this. Returns `None` if a batch is in flight, or the machine is not
-    /// ready. Behind a fence, the machine reads the log first only if it `must_check`, or if the
-    /// last batch may not be replicated.
+    /// ready. Once it has written a fence, the machine reads the log first only if `must_check` is
+    /// set, or if the last batch may not be replicated.
     pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor {
             return Effect::None;
@@ -62,8 +65,8 @@ impl AppendMachine {
     }
 
     /// Fills one offset with the next producer epoch, even if this run has already written a fence.
-    /// The broker then refuses everything that was sent before. Returns `None` as
-    /// [`AppendMachine::fill`] does.
+    /// The broker then rejects everything that was sent before. Returns `None` in the same cases as
+    /// [`AppendMachine::fill`].
     pub fn fence(&mut self) -> Effect {
         self.has_fenced = false;
         self.fill(self.cursor.saturating_add(1), true)
@@ -124,8 +127,8 @@ impl AppendMachine {
                 } else {
                     self.filler_count(hole_end)
                 };
-                // The success of a single filler behind the fence cannot hide a refusal, so the log
-                // need not be read.
+                // With a single filler after the fence, a success cannot hide a rejection, so there
+                // is no need to read the log.
                 if sent == 1 && !fence {
                     self.replicated_end = self.cursor.saturating_add(1);
                     return self.filled_up_to(self.replicated_end, hole_end, ends_early);
@@ -149,8 +152,8 @@ impl AppendMachine {
         }
     }
 
-    /// Resumes after a doubt about fillers. No batches are in flight with them, so there are no
-    /// responses to await.
+    /// Resumes after fillers had an uncertain outcome. No batches are in flight alongside fillers,
+    /// so there are no responses to wait for.
     pub(super) fn resume_after_fill(&mut self) -> Effect {
         self.cause = ResumeCause::FillDoubt;
         self.pause()
@@ -185,9 +188,9 @@ impl AppendMachine {
         }
     }
 
-    /// Sends one filler with the next producer epoch. The broker then refuses all earlier requests.
-    /// None of them is needed: the log was just seen to end at the cursor, and the records behind
-    /// it are sent under the new epoch.
+    /// Sends one filler with the next producer epoch. The broker then rejects all earlier requests.
+    /// None of them is needed: the log was just seen to end at the cursor, and later records are
+    /// sent with the new epoch.
     fn send_fence(&mut self, hole_end: i64, ends_early: bool) -> Effect {
         if self.epoch.0 >= LAST_PRODUCER_EPOCH {
             return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
@@ -227,7 +230,8 @@ impl AppendMachine {
         Effect::Acknowledged { end_offset }
     }
 
-    /// The log end was read, to check it in front of fillers or to count the fillers.
+    /// Handles a read of the log end, which either checks the log before fillers are sent or counts
+    /// them afterwards.
     pub(super) fn end_read_while_filling(
         &mut self,
         hole_end: i64,
@@ -267,9 +271,9 @@ impl AppendMachine {
                 after_silence: true,
             } => self.send_fence(hole_end, ends_early),
 
-            // If the log is shorter than expected, the broker refused some fillers. If it is longer,
-            // a late request has arrived. The comparison tells whether the log still equals the
-            // source's.
+            // If the log is shorter than expected, the broker rejected some fillers. If it is
+            // longer, a late request has arrived. The comparison shows whether the log still
+            // matches the source.
             FillStep::Counting { sent, .. } if log_end != self.cursor.saturating_add(sent) => {
                 self.resume_after_fill()
             }

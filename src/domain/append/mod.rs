@@ -1,64 +1,66 @@
-//! Compare-and-append: *append these bytes only if the log is where I think it is*, as a state
-//! machine for one partition of the destination. Must not know sockets, clocks or Kafka's error
-//! numbers; it holds no record bytes.
+//! The state machine that appends batches to one destination partition at exactly their source
+//! offsets. Kafka has no conditional append, so the machine builds one from the idempotent
+//! producer's sequence numbers: *append these bytes only if the log ends where I think it does*. It
+//! does no I/O, reads no clock and holds no record data.
 //!
-//! The driver calls a method for each event and carries out the returned [`Effect`]. While a
-//! partition resumes, exactly one effect is outstanding at a time. While it is ready, effects are
-//! reports, and the driver offers batches.
+//! The driver calls a method for each event and carries out the returned [`Effect`]. After any
+//! unexpected outcome the machine *resumes*: it rereads the producer state and the log end from the
+//! leader, one effect at a time. Once it is ready, effects are only reports, and the driver offers
+//! batches. Offsets with no record at the source (*holes*) are filled with control batches.
 //!
 //! ```text
 //!            start / resume                            admits + append
 //!  Settling ───────────────► Reading ──► Comparing ──► Ready ◄────────► batches in flight
 //!     ▲   (end, wait, end)   (producer,                 │  ▲
 //!     │                       end, watermark)           │  │ filled
-//!     └── answers in ◄── any doubt ─────────────────────┤  │
+//!     └── responses ◄── any error ──────────────────────┤  │
 //!                                                       ▼  │
-//!                                            Filling (silence, fence, rest)
+//!                                            Filling (wait, fence, rest)
 //! ```
 //!
 //! These rules make it safe (measured on Kafka 4.4.0, 4.0.0 and 3.9.1):
 //! - The first sequence of a batch is *last sequence + 1*, and the last sequence is read *before*
-//!   the log end. If another program appends in between, the broker refuses the next batch (error
-//!   45) or takes it for a repetition, but never appends it at a wrong offset.
-//! - Both are read under one leader epoch, confirmed before and after. An election can remove the
-//!   tail of a log, and a late request can grow it again: a last sequence from the removed tail
-//!   would then fit by chance.
+//!   the log end. If another program appends in between, the broker rejects the next batch
+//!   (error 45) or treats it as a duplicate, but never appends it at a wrong offset.
+//! - Both are read under one leader epoch, confirmed before and after. An election can truncate the
+//!   log, and a late request can extend it again. A last sequence from the truncated tail could
+//!   then match by chance.
 //! - If the broker does not know our producer, the first sequence is the offset itself (modulo
-//!   2^31). Sequences that began at 0 again would repeat those from before the producer expired. A
-//!   leader that rebuilds its memory from the log would then take the new batch for the old one,
-//!   forever.
-//! - A log-append time in the response shows a repetition (on a CreateTime topic, -1 means
-//!   "appended now"). It is checked before the base offset, because the base offset of a repetition
-//!   is an old one.
-//! - The first batch after a resume goes alone. A late request can slip in between the two reads
-//!   and have the same sequences as our batch. The broker then takes our batch for a repetition,
-//!   and would accept a second batch in its place.
+//!   2^31). Starting from 0 again would repeat the sequences from before the producer expired. A
+//!   leader that rebuilds its producer state from the log would then mistake the new batch for the
+//!   old one, forever.
+//! - A log-append time in the response indicates a duplicate (on a CreateTime topic, -1 means
+//!   "appended now"). It is checked before the base offset, because a duplicate reports the base
+//!   offset of the original.
+//! - The first batch after a resume is sent alone. A late request can slip in between the two reads
+//!   with the same sequences as our batch. The broker then treats our batch as a duplicate, and
+//!   would accept a second batch in its place.
 //! - A broker that does not know the producer accepts any sequence. So the first batch after
-//!   "unknown producer" also asks for acks=all: until it is replicated, another leader may not know
-//!   the producer either.
-//! - After a truncation, a broker knows only the producers with a batch above the log start. So a
-//!   replicated batch of ours stays in front of all batches that an election can remove. After a
-//!   resume, or the removal of the whole log, the next batch goes alone with acks=all.
-//! - A broker forgets a producer by the *record* time of its last batch. If that time is older than
-//!   half of the expiration, the next batch goes alone, as after "unknown producer". This happens
-//!   with old records, and after a long pause.
+//!   "unknown producer" also uses acks=all: until it is replicated, another leader may not know the
+//!   producer either.
+//! - After a truncation, a broker knows only the producers with a batch above the log start offset.
+//!   So a replicated batch of ours always precedes the batches that an election can remove. After a
+//!   resume, or after the whole log was deleted, the next batch is sent alone with acks=all.
+//! - A broker expires a producer based on the *record* timestamp of its last batch. If that is
+//!   older than half the expiration time, the next batch is sent alone, as after "unknown
+//!   producer". This happens with old records, and after a long pause.
 //! - Control batches (fillers) have no sequence. So nothing else is in flight during a filler
-//!   request, and the first filler after a doubt goes alone with the next producer epoch, which
-//!   fences everything earlier.
-//! - Fillers are sent only when all offsets in front of them are replicated. With acks=1 a leader
-//!   can lose acknowledged records and lead again, and a filler that has waited meanwhile would
-//!   take their offsets. Likewise a batch is sent only when the fillers in front of it are
-//!   replicated: its sequence also fits a log that has lost them. `model/overlap.rs` shows that no
-//!   check can replace either wait. `overlap.rs` is the exception for partitions that fall behind.
-//! - Only the log end tells how many fillers were applied: the broker gives one result for several,
-//!   which can hide a refusal. A single filler behind the fence is the exception. Its success means
-//!   that it is replicated, and no second one was sent.
-//! - After a doubt, nothing is sent until the high watermark has reached the log end. Records below
-//!   it can no longer be lost.
-//! - A sequence belongs to an offset, not to a batch. So the driver may join or cut batches in
-//!   another way after a resume.
-//! - A refusal of a joined batch does not tell the record at fault. Its batches are then appended
-//!   one by one.
+//!   request, and the first filler after a resume is sent alone with the next producer epoch, which
+//!   fences all earlier requests.
+//! - Fillers are sent only when all earlier offsets are replicated. With acks=1 a leader can lose
+//!   acknowledged records and become leader again, and a filler that was queued meanwhile would
+//!   take their offsets. Likewise, a batch is sent only when the fillers before it are replicated,
+//!   because its sequence also matches a log that has lost them. `model/overlap.rs` shows that no
+//!   check can replace either wait. `overlap.rs` is the exception, for partitions that are lagging.
+//! - Only the log end shows how many fillers were applied: the broker returns one result for
+//!   several, which can hide a rejection. A single filler after the fence is the exception. Its
+//!   success means that it is replicated, and no second one was sent.
+//! - After an unexpected outcome, nothing is sent until the high watermark has reached the log end.
+//!   Records below it can no longer be lost.
+//! - A sequence belongs to an offset, not to a batch. So the driver may merge or split batches
+//!   differently after a resume.
+//! - The rejection of a merged batch does not identify the offending record. Its original batches
+//!   are then appended one by one.
 
 mod exchange;
 mod filling;
@@ -88,8 +90,8 @@ enum Phase {
     Draining,
     /// A pause before the next attempt.
     Pausing,
-    /// Reads the leader epoch and the log end. If requests may have been left behind, the log end
-    /// must stand still.
+    /// Reads the leader epoch and the log end. If earlier requests may still arrive, the log end
+    /// must first stop moving.
     Settling {
         last_end: Option<i64>,
         waiting: bool,
@@ -142,7 +144,7 @@ pub struct AppendMachine {
     phase: Phase,
     /// Why the machine last left `Ready`.
     cause: ResumeCause,
-    /// Since the last `Ready`, requests may have been left behind that can still reach the broker.
+    /// Since the last `Ready`, requests may have been abandoned that can still reach the broker.
     may_have_late_requests: bool,
     /// Attempts to resume since the last successful append.
     attempts: u32,
@@ -153,8 +155,8 @@ pub struct AppendMachine {
     /// Since the last resume, a batch or a fence had the expected outcome, so the sequence belongs
     /// to the offset.
     is_sequence_confirmed: bool,
-    /// The largest record timestamp of the last batch that was sent, but never in the future. The
-    /// broker forgets the producer by this time.
+    /// The largest record timestamp of the last batch sent, capped at the current time. The broker
+    /// expires the producer based on it.
     last_timestamp: i64,
     /// A control batch with the current epoch was written since the last resume.
     has_fenced: bool,
@@ -167,18 +169,18 @@ pub struct AppendMachine {
     in_flight: VecDeque<InFlight>,
     /// The number of waits so far.
     waits: u64,
-    /// A refusal that is reported after the other responses.
+    /// A rejection that is reported once the remaining responses have arrived.
     refused: Option<AppendFailure>,
-    /// The end of the last joined batch that was refused. Batches below it are not joined again.
+    /// The end of the last merged batch that was rejected. Batches below it are not merged again.
     single_below: i64,
     overlap: Option<Overlap>,
-    /// The end of an overlapped request that is not known to be at its offsets.
+    /// The end of an overlapped request that is not yet known to have landed at its offsets.
     undecided_end: Option<i64>,
     batches_since_hole: usize,
 }
 
 impl AppendMachine {
-    /// A machine at rest. Call [`AppendMachine::start`].
+    /// Creates an idle machine. Call [`AppendMachine::start`].
     pub fn new(config: AppendConfig) -> Self {
         Self {
             config,
@@ -206,7 +208,7 @@ impl AppendMachine {
         }
     }
 
-    /// Starts the machine. An earlier process may have left requests behind.
+    /// Starts the machine. Requests of an earlier process may still be in flight.
     pub fn start(&mut self) -> Effect {
         self.may_have_late_requests = true;
         self.resume()
@@ -244,7 +246,8 @@ impl AppendMachine {
         self.phase == Phase::Idle
     }
 
-    /// True while a hole is being filled. The driver's queue behind the hole stays valid.
+    /// True while a hole is being filled. The batches that the driver has queued after the hole
+    /// stay valid.
     pub fn is_filling(&self) -> bool {
         matches!(self.phase, Phase::Filling { .. })
     }
@@ -280,7 +283,7 @@ impl AppendMachine {
         self.config.max_batch_bytes = max_batch_bytes;
     }
 
-    /// True if the next batch may be joined with those behind it.
+    /// True if the next batch may be merged with the following ones.
     pub fn may_join(&self) -> bool {
         self.cursor >= self.single_below
     }
@@ -304,15 +307,15 @@ impl AppendMachine {
         !must_go_alone && self.in_flight.len() < self.config.max_in_flight
     }
 
-    /// True if the broker knows our producer, and does not forget it soon. It then refuses every
-    /// batch that does not follow.
+    /// True if the broker knows our producer and will not expire it soon. It then rejects every
+    /// batch that is out of sequence.
     #[doc(hidden)]
     pub fn is_producer_known(&self, now_ms: i64) -> bool {
         self.broker_knows_producer && !self.is_old(self.last_timestamp, now_ms)
     }
 
-    /// True if the next batch goes alone and follows an append of this machine. The broker refuses
-    /// it if another process has appended since.
+    /// True if the next batch is sent alone and follows an append of this machine. The broker
+    /// rejects it if another process has appended since.
     #[doc(hidden)]
     pub fn continues_own_append(&self, now_ms: i64) -> bool {
         self.is_sequence_confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
@@ -348,8 +351,8 @@ impl AppendMachine {
 
         if self.is_old(self.last_timestamp, now_ms) {
             self.is_sequence_confirmed = false;
-            // The next batch after an old one goes alone in any case. So an old batch need not be
-            // replicated before the response.
+            // The batch that follows an old one is sent alone in any case. So an old batch need not
+            // be replicated before the response.
             self.broker_knows_producer &= self.is_old(batch.max_timestamp, now_ms);
         }
 
@@ -370,8 +373,8 @@ impl AppendMachine {
         Ok(send)
     }
 
-    /// As [`AppendMachine::append`], but the batch is sent with acks=all. A hole behind it then
-    /// needs no check of the log.
+    /// Like [`AppendMachine::append`], but the batch is sent with acks=all. A hole that follows it
+    /// can then be filled without checking the log.
     #[doc(hidden)]
     pub fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         let send = self.append(batch, now_ms)?;
@@ -385,9 +388,9 @@ impl AppendMachine {
         })
     }
 
-    /// Call this before DeleteRecords raises the log start. Returns the offset for the request:
-    /// `new_start`, or less while the batches above the high watermark need a replicated batch in
-    /// front of them.
+    /// Call this before DeleteRecords advances the log start offset. Returns the offset for the
+    /// request: `new_start`, or less if a replicated batch must remain before the batches above the
+    /// high watermark.
     #[doc(hidden)]
     pub fn raise_start(&mut self, new_start: i64, high_watermark: i64) -> i64 {
         // The replicated batch below the high watermark stays, so that the broker still knows our
@@ -396,7 +399,7 @@ impl AppendMachine {
             return new_start.min(high_watermark.saturating_sub(1));
         }
 
-        // The whole log goes, and our batches with it. The next batch then goes alone with
+        // The whole log is deleted, including our batches. The next batch is then sent alone with
         // acks=all.
         self.own_from = self.own_from.max(new_start);
         new_start
@@ -410,7 +413,8 @@ impl AppendMachine {
         };
 
         match response {
-            // The leader has lost the fillers in front. The comparison shows what remains of that.
+            // The leader has lost the preceding fillers. The comparison shows whether the log is
+            // still intact.
             Response::Appended {
                 base_offset,
                 repeated: false,
@@ -450,8 +454,8 @@ impl AppendMachine {
         }
     }
 
-    /// A refusal of a joined batch does not tell which of its batches is at fault, so they are
-    /// tried again one by one. Of the other refusals, the first one is reported.
+    /// The rejection of a merged batch does not say which of its parts is at fault, so they are
+    /// retried one by one. Of all other rejections, the first is reported.
     fn remember_refusal(&mut self, index: usize, first_offset: i64, code: i16) {
         let span = self.in_flight.get(index).map(|sent| sent.span);
         if let Some(joined) = span.filter(|span| span.batches > 1) {
@@ -464,7 +468,7 @@ impl AppendMachine {
         }
     }
 
-    /// Lets the next request wait until the log is replicated.
+    /// Makes the next request wait until the log is replicated.
     #[doc(hidden)]
     pub fn close_overlap(&mut self) {
         if let Some(overlap) = &mut self.overlap {
@@ -472,7 +476,8 @@ impl AppendMachine {
         }
     }
 
-    /// True if a request up to `end_offset` would be found if it were misplaced.
+    /// True if a request up to `end_offset` would still be detected if it landed at the wrong
+    /// offset.
     fn fits_overlap(&self, end_offset: i64) -> bool {
         self.batches_since_hole < MAX_BATCHES
             && end_offset.saturating_sub(self.replicated_end) <= MAX_OFFSETS
@@ -541,7 +546,7 @@ impl AppendMachine {
         }
     }
 
-    /// Reads the producer next, unless a request that was left behind may still move the log end.
+    /// Reads the producer state next, unless a late request may still move the log end.
     fn end_read_while_settling(&mut self, last_end: Option<i64>, end: EndRead) -> Effect {
         let stands_still = last_end == Some(end.log_end_offset);
         if self.may_have_late_requests && !stands_still {
@@ -690,15 +695,15 @@ impl AppendMachine {
         self.replicated_end > self.own_from
     }
 
-    /// True if the broker may soon forget a producer whose last batch has this timestamp.
+    /// True if the broker may soon expire a producer whose last batch has this timestamp.
     fn is_old(&self, timestamp: i64, now_ms: i64) -> bool {
         let half_expiration_ms =
             i64::try_from(self.config.producer_expiration.as_millis() / 2).unwrap_or(i64::MAX);
         now_ms.saturating_sub(timestamp) > half_expiration_ms
     }
 
-    /// Advances over the batches that are acknowledged in order. After a doubt, resumes once all
-    /// responses have arrived.
+    /// Advances past the batches that are acknowledged in order. After an unexpected outcome,
+    /// resumes once all responses have arrived.
     fn acknowledge(&mut self) -> Effect {
         let previous_end = self.acknowledged_end;
         while let Some(first) = self.in_flight.front().filter(|sent| sent.acknowledged) {
@@ -739,7 +744,7 @@ impl AppendMachine {
         }
     }
 
-    /// In `Draining`: goes on once all responses have arrived.
+    /// In `Draining`: continues once all responses have arrived.
     fn finish_draining(&mut self) -> Effect {
         if self.phase != Phase::Draining || self.in_flight.iter().any(|sent| !sent.acknowledged) {
             return Effect::None;
@@ -748,8 +753,8 @@ impl AppendMachine {
         // Only acknowledged batches are left. A resume reads the log end again, so it finds them.
         self.in_flight.clear();
         match self.refused.take() {
-            // The refused batch may have followed a lost one. Then the log is read first; if the
-            // batch is at fault, the broker refuses it again.
+            // The rejected batch may have followed a lost one. In that case the log is read first.
+            // If the batch is at fault, the broker rejects it again.
             Some(failure) if !self.may_have_late_requests => self.fail(failure),
             Some(_) | None => self.pause(),
         }

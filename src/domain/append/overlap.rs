@@ -1,13 +1,15 @@
-//! The rule that lets requests overlap with the replication: the next request is sent as soon as
-//! the previous one is in the leader's log. Must not decide whether a partition needs this speed.
+//! Speeds up partitions with many small holes (offsets without records, such as transaction
+//! markers). Normally the control batches that fill a hole (*fillers*) wait for replication. In an
+//! *overlap*, the next request is sent as soon as the previous one is in the leader's log. The
+//! caller decides whether a partition needs this.
 //!
-//! A request that does not wait for the followers is misplaced in exactly one history: while it is
-//! in flight, its leader is deposed, truncates its log, and is elected again (`model/overlap.rs`).
-//! The broker cannot refuse it. These limits confine the damage to the last request in the log,
-//! where `unconfirmed.rs` finds it:
-//! - An overlap begins behind a replicated log, and belongs to one leader epoch.
-//! - Only one request is undecided at a time. A batch is decided by the offset in its response, and
-//!   fillers by the log end under that epoch.
+//! A request that does not wait for the followers lands at the wrong offset in exactly one case:
+//! while it is in flight, its leader is deposed, truncates its log, and is re-elected
+//! (`model/overlap.rs`). The broker cannot reject it. These limits confine the damage to the last
+//! request in the log, where `unconfirmed.rs` finds it:
+//! - An overlap starts at the end of a fully replicated log, and belongs to one leader epoch.
+//! - Only one request at a time has an unknown outcome. A batch is confirmed by the offset in its
+//!   response, and fillers by the log end under that epoch.
 //! - Holes are narrow and close together, and few offsets are unreplicated.
 //!
 //! The overlap ends with the usual check that the log ends at the cursor and is replicated.
@@ -24,14 +26,14 @@ use crate::types::LeaderEpoch;
 pub enum OverlappedFill {
     /// The leader's log end, under the leader epoch of the overlap.
     LogEndsAt(i64),
-    /// The request has certainly not left this process.
+    /// The request has definitely not left this process.
     NotSent,
     Unknown,
 }
 
 impl AppendMachine {
-    /// Like [`AppendMachine::fill`], but without a wait for the followers if the rule allows it.
-    /// `leader_epoch` is that of the broker which gets the request.
+    /// Like [`AppendMachine::fill`], but does not wait for the followers if the limits allow it.
+    /// `leader_epoch` is the epoch of the broker that receives the request.
     #[doc(hidden)]
     pub fn fill_overlapped(&mut self, hole_end: i64, leader_epoch: LeaderEpoch) -> Effect {
         let count = hole_end.saturating_sub(self.cursor);
@@ -75,8 +77,8 @@ impl AppendMachine {
         Some(overlap.leader_epoch)
     }
 
-    /// The offsets at which an undecided overlapped request may be misplaced. After a doubt, only a
-    /// comparison with the source decides it.
+    /// The offsets at which a pending overlapped request may be misplaced. After an error, only a
+    /// comparison with the source can confirm them.
     #[doc(hidden)]
     pub fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
         Some(UnconfirmedOffsets {
@@ -120,7 +122,8 @@ impl AppendMachine {
         }
     }
 
-    /// The response to overlapped fillers that the log end has shown at these `offsets`.
+    /// Handles the response to overlapped fillers, which the log end has already confirmed at these
+    /// `offsets`.
     #[doc(hidden)]
     pub fn fillers_answered(&mut self, offsets: Range<i64>, response: FillResponse) {
         // The success of several fillers can hide that some are not replicated.

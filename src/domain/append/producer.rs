@@ -1,19 +1,21 @@
-//! Computes our producer ids. Must not depend on the batches that carry them.
+//! Derives the producer ids that truemirror uses on the destination. They are computed, not
+//! assigned by a broker, so every process uses the same id for a partition and can recognize its
+//! batches.
 
 use crate::types::{ProducerId, TopicPartition};
 
 /// All our producer ids are at least this large.
 const FIRST_ID: i64 = 1 << 62;
 
-/// True for a producer id of truemirror, whatever its mirror.
+/// True if the id belongs to any truemirror mirror.
 pub fn is_of_truemirror(producer_id: ProducerId) -> bool {
     producer_id.0 >= FIRST_ID
 }
 
 /// Our producer id for a partition. It is the same in every process and after every restart, and
-/// far above the ids that brokers give out. It is an FNV-1a hash of `owner` (the mirror's name),
-/// topic, partition and, except for the first, the generation, in the upper half of the positive
-/// range. When an id has no epochs left, the next generation gives another id.
+/// far above the ids that brokers assign. It is an FNV-1a hash of `owner` (the mirror's name),
+/// topic, partition and generation (unless that is 0), in the upper half of the positive range.
+/// When an id runs out of epochs, the next generation yields a new id.
 pub fn producer_id(owner: &str, partition: &TopicPartition, generation: i32) -> ProducerId {
     let number = partition.partition.to_be_bytes();
     let generation = match generation {
@@ -44,14 +46,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn producer_ids_are_fixed_and_far_above_those_of_brokers() {
+    fn producer_ids_are_stable_and_far_above_broker_assigned_ids() {
         let id = producer_id("eu-to-us", &TopicPartition::new("orders", 3), 0);
         assert_eq!(
             id,
             producer_id("eu-to-us", &TopicPartition::new("orders", 3), 0)
         );
-        // If this number changed, every mirror would take its own batches for those of another
-        // writer.
+        // If this number changed, every mirror would mistake its own batches for those of another
+        // producer.
         assert_eq!(id, ProducerId(PINNED));
         assert!(id.0 >= 1 << 62);
         for other in [

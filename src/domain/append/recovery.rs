@@ -1,12 +1,13 @@
-//! The steps after an error: pause, read the log again, or fail. Must not append batches or fill
-//! holes.
+//! Error handling for `AppendMachine`, the state machine that appends batches to a destination
+//! partition. After an error it either backs off and *resumes*, which rereads the log end from the
+//! leader, or fails the partition.
 
 use std::time::Duration;
 
 use super::{AppendFailure, AppendMachine, Effect, Phase};
 
 impl AppendMachine {
-    /// Pauses before the next attempt, longer each time. There is no pause before the first.
+    /// Backs off exponentially before the next attempt. The first attempt is immediate.
     pub(super) fn pause(&mut self) -> Effect {
         self.overlap = None;
         let attempt = self.attempts;
@@ -41,7 +42,7 @@ impl AppendMachine {
     }
 
     /// Stops the machine. The batches in flight can be forgotten, because the next start waits
-    /// until the log end stands still, and goes on from there.
+    /// until the log end stops moving, and continues from there.
     pub(super) fn fail(&mut self, failure: AppendFailure) -> Effect {
         self.phase = Phase::Idle;
         self.in_flight.clear();

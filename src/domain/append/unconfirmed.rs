@@ -1,21 +1,23 @@
-//! Finds the offsets at which a copy may have a misplaced request, from the copy's log alone. So a
-//! new process finds them too, and needs neither stored state nor the source. Must not read a log.
+//! Finds the offsets at the end of a mirrored log that may hold a misplaced request. That can
+//! happen to an *overlapped* request, one sent without waiting for replication, if its leader is
+//! deposed and re-elected meanwhile. Only the last batches of the destination are needed, so a new
+//! process can do this without stored state or the source.
 //!
 //! An overlapped request can only be misplaced as the first append after two elections, and its
-//! writer sends nothing further before a comparison. So it is the last request in the log, and its
-//! leader epoch is at least two above that of the batch in front of it.
+//! writer sends nothing more until it has compared the logs. So it is the last request in the log,
+//! and its leader epoch is at least two above that of the preceding batch.
 
 use std::fmt;
 
 use crate::types::LeaderEpoch;
 
-/// The most offsets that are unreplicated during an overlap.
+/// The maximum number of unreplicated offsets during an overlap.
 pub const MAX_OFFSETS: i64 = 1_000;
 
-/// The widest hole of an overlap.
+/// The widest hole (range of offsets without records) that an overlap fills.
 pub(super) const MAX_FILLERS: i64 = 32;
 
-/// The most batches between two holes of an overlap.
+/// The maximum number of batches between two holes of an overlap.
 pub(super) const MAX_BATCHES: usize = 32;
 
 /// The elections that misplace a request: one deposes its leader, and one brings the leader back.
@@ -51,12 +53,12 @@ pub struct TailBatch {
 pub enum TailFinding {
     Confirmed,
     Unconfirmed(UnconfirmedOffsets),
-    /// The batch in front of these batches is needed. If the log has lost it, the last request may
+    /// The batch before these batches is needed. If the log no longer has it, the last request may
     /// be misplaced at the given offsets.
     NeedsEarlierBatch(Option<UnconfirmedOffsets>),
 }
 
-/// Judges the last batches of a log, the newest first.
+/// Checks the last batches of a log, given newest first.
 pub fn judge_tail(batches: &[TailBatch]) -> TailFinding {
     let mut epochs = batches.chunk_by(|later, earlier| later.leader_epoch == earlier.leader_epoch);
     let Some(of_last_epoch @ [last, ..]) = epochs.next() else {
@@ -83,8 +85,8 @@ pub fn judge_tail(batches: &[TailBatch]) -> TailFinding {
         return TailFinding::Confirmed;
     }
 
-    // A quiet partition often has a single batch behind two elections, but it has not overlapped
-    // unless a hole is near.
+    // A quiet partition often has a single batch after two elections, but it cannot have been
+    // overlapped unless a hole is nearby.
     if earlier.iter().any(|batch| batch.is_control) {
         TailFinding::Unconfirmed(offsets)
     } else if earlier.len() > MAX_BATCHES {
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_request_behind_two_elections_is_unconfirmed() {
+    fn a_single_request_after_two_elections_is_unconfirmed() {
         for (log, wanted) in [
             ("bcb||b", "offset 3"),
             ("bc||c", "offset 2"),
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn one_election_a_second_request_and_a_log_without_holes_leave_no_doubt() {
+    fn the_tail_is_confirmed_after_one_election_a_second_request_or_without_holes() {
         let without_holes = "b".repeat(MAX_BATCHES + 1) + "||b";
         for log in ["bcbc", "bcb|b", "bc||bc", "bc||bb", &without_holes] {
             assert_eq!(judge(log), TailFinding::Confirmed, "{log}");

@@ -1,11 +1,11 @@
-//! Assigns partitions to the members of the group. A pure function, so that every member computes
-//! the same assignment. Must not know the group protocol, or the kind of work.
+//! The partition assignor of the Kafka group that all truemirror processes join. It is a pure
+//! function, so every member computes the same assignment. `kafka::membership` handles the group
+//! protocol.
 //!
-//! There are two kinds of partitions, mirrored partitions and partitions of the state topic. Each
-//! kind is balanced separately. A partition goes to a member on the host of its leader. Several
-//! members on one host share the partitions evenly. Partitions without such a member go to the
-//! members with the fewest partitions, so that totals differ by at most one. Within these rules
-//! partitions do not move without need.
+//! Mirrored partitions and partitions of the internal state topic are balanced separately. A
+//! partition goes to a member on the same host as its leader. Several members on one host share
+//! those partitions evenly. Partitions without such a member go to the members with the fewest
+//! partitions, so that totals differ by at most one. Within these rules, the assignment is sticky.
 //!
 //! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still claims
 //! it. First its old owner learns of the move, releases the partition and joins again without it.
@@ -62,14 +62,14 @@ pub struct Assignment {
     pub now: Shares,
 }
 
-/// Each kind is balanced by itself.
+/// Each kind is balanced separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PartitionKind {
     Mirror,
     State,
 }
 
-/// Who says that it owns a partition, by [`Member::owned`].
+/// Who claims to own a partition, according to [`Member::owned`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NewestClaim {
     Nobody,
@@ -101,7 +101,7 @@ impl NewestClaim {
     }
 }
 
-/// A partition with its present owner and, once it is placed, its next owner. Members are indexes
+/// A partition with its current owner and, once it is assigned, its next owner. Members are indexes
 /// into the result of [`sorted_members`].
 struct Slot<'a> {
     work: &'a Work,
@@ -196,8 +196,8 @@ fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
     }
 }
 
-/// The assignment that leaves each partition with its owner. It is for the time in which the work
-/// is not known.
+/// The assignment that leaves each partition with its owner. Used while the list of partitions is
+/// unknown.
 pub fn keep(members: &[Member]) -> Assignment {
     let members = sorted_members(members);
     let claimed: BTreeSet<&TopicPartition> =
@@ -373,7 +373,7 @@ fn distribute(
         }
     }
 
-    // The other partitions go to the members that have room, one after the other.
+    // The other partitions go round robin to the members that have room.
     let mut moving: Vec<_> = group
         .into_iter()
         .filter(|slot| slot.target.is_none())
@@ -476,7 +476,7 @@ mod tests {
         }
     }
 
-    /// The members as they are once they have what `shares` says.
+    /// The members after they have received `shares`.
     fn holding(members: &[Member], shares: &Shares, generation: i32) -> Vec<Member> {
         let holds = |m: &Member| Member {
             generation,
@@ -510,8 +510,8 @@ mod tests {
         &*tp.topic == STATE_TOPIC
     }
 
-    /// The rules that `target` breaks. It must be complete. Members beside a partition's leader
-    /// come first, and shares must be even.
+    /// The rules that `target` breaks. It must be complete, prefer members on the host of a
+    /// partition's leader, and be balanced.
     fn faults(members: &[Member], work: &[Work], target: &Shares) -> Vec<String> {
         let owners = owner_of(target);
         let wanted: BTreeSet<_> = work.iter().map(|w| &w.partition).collect();
@@ -587,8 +587,8 @@ mod tests {
     }
 
     prop_compose! {
-        /// Members with claims of all kinds: right, on what is no work, and, with `rivals`,
-        /// outdated and contested.
+        /// Members with all kinds of claims: valid ones, claims on deleted partitions and, with
+        /// `rivals`, outdated and contested ones.
         fn groups(rivals: bool)(
             work in topics(0..12),
             brokers in prop::collection::vec((brokers(), 0..3), 0..6),
@@ -612,7 +612,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn every_assignment_is_complete_near_even_and_respects_claims(
+        fn every_assignment_is_complete_local_balanced_and_respects_claims(
             (members, work) in groups(true)
         ) {
             let found = assign(&members, &work);
@@ -679,14 +679,14 @@ mod tests {
         }
 
         #[test]
-        fn no_other_assignment_within_the_rules_moves_less(
+        fn no_other_valid_assignment_moves_fewer_partitions(
             leaders in prop::collection::vec(prop_oneof![Just(None), (1..4).prop_map(Some)], 0..6),
             brokers in prop::collection::vec(prop_oneof![Just(None), (1..4).prop_map(Some)], 1..4),
             owners in prop::collection::vec(0..4_usize, 6),
         ) {
             let work: Vec<_> = (0..).zip(leaders).map(|(n, leader)| piece("t", n, leader)).collect();
-            // Of several beside one broker, who gets the odd one is decided without a look at what
-            // else they have.
+            // Among several members on one broker's host, the leftover partition is assigned
+            // regardless of their other partitions.
             let mut seen = BTreeSet::new();
             let alone = |broker: &&Option<i32>| broker.is_none() || seen.insert(**broker);
             let members: Vec<_> = brokers.iter().filter(alone).enumerate().map(|(place, broker)| {
@@ -712,13 +712,13 @@ mod tests {
         }
     }
 
-    /// A sidecar as the group knows it, and as it knows itself.
+    /// A truemirror process: what the group knows about it, and its own state.
     #[derive(Debug)]
     struct Sidecar {
         member: Member,
-        /// Lost, and not given up yet.
+        /// Reassigned, but not released yet.
         revoking: BTreeSet<TopicPartition>,
-        /// In contact with the group: takes part in its rounds, and may decide.
+        /// Connected to the group: takes part in rebalances, and may make decisions.
         present: bool,
     }
 
@@ -788,8 +788,8 @@ mod tests {
                     let lost = before.owned.into_iter().filter(|tp| !now.contains(tp));
                     sidecar.revoking = lost.collect();
                     if stale {
-                        // It was out of contact: another may have these, and it has not decided
-                        // since.
+                        // It was disconnected. Another member may own these now, and it has made no
+                        // decisions since.
                         sidecar.revoking.clear();
                     }
                     sidecar.member.owned = now;
@@ -806,7 +806,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_of_an_older_generation_do_not_count_and_contested_ones_wait() {
+    fn older_claims_are_ignored_and_contested_partitions_stay_unassigned() {
         let work = [piece("t", 0, None), piece("t", 1, None)];
         let both: Vec<_> = work.iter().map(|w| w.partition.clone()).collect();
         let cases = [
@@ -825,7 +825,7 @@ mod tests {
             let owners = owner_of(&assign(&members, &work).now);
             let found = both.iter().map(|tp| owners.get(tp).map_or("", |id| id));
             let found: Vec<&str> = found.collect();
-            // Which of two is given up by one who has both is decided by rank.
+            // If one member owns both, their rank decides which one it releases.
             let mut found_sorted = found.clone();
             let mut wanted = now.to_vec();
             if first.1.len() == 2 {
@@ -837,7 +837,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_their_partitions_while_the_work_is_unknown() {
+    fn members_keep_their_partitions_while_the_partition_list_is_unknown() {
         let tps: Vec<_> = (0..4).map(|n| TopicPartition::new("t", n)).collect();
         let members = [
             member(0, None, 2, &tps[..3]),

@@ -1,9 +1,9 @@
-//! The mirrors that each member of the group has, and the assignment that follows from them.
-//! Deployments with different mirrors can share a group. Must not balance partitions:
-//! `domain::assign` does.
+//! Assigns partitions when the processes of one group are configured with different mirrors. Each
+//! member joins with an *offer*, the list of its mirrors. This file restricts which members may own
+//! each partition, and `domain::assign` balances within those limits.
 //!
-//! The partitions of a mirror, and the state partition with the record of the mirror, go only to
-//! members that have the mirror. The leader of the group may lack a mirror. So the first member of
+//! The partitions of a mirror, and the state topic partition that holds the mirror's record, go
+//! only to members that have the mirror. The group leader may not have it, so the first member of
 //! such a mirror sends its topics when it joins.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ pub struct Offer {
     pub state_partitions: i32,
     /// The topics of each mirror; `None` if they are unknown or not sent.
     pub mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
-    /// `None` if the member, or the leader that has passed the offer on, has an older version.
+    /// `None` if the member, or the leader that forwarded the offer, runs an older version.
     pub paths: Option<Paths>,
 }
 
@@ -30,7 +30,7 @@ pub struct OfferedTopic {
     pub name: Arc<str>,
     /// The destination's leader of each partition.
     pub leaders: Vec<Option<BrokerId>>,
-    /// False if the mirror has stopped or refused the topic. Another mirror may have it.
+    /// False if the mirror has stopped or rejected the topic. Another mirror may have it.
     pub is_active: bool,
 }
 
@@ -63,8 +63,8 @@ impl Offer {
         route::of_mirror(mirror, self.state_partitions)
     }
 
-    /// The part of this offer that member `id` sends. A group whose members have the same mirrors
-    /// needs no topics. Leaders matter only if a member runs beside a broker.
+    /// The part of this offer that member `id` sends. Topics are omitted if all members have the
+    /// same mirrors. Leaders matter only if a member runs on a broker's host.
     pub fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
         let others = || group.iter().filter(|(other, _)| ***other != *id);
         let mirrors = self.mirrors.iter().map(|(name, topics)| {
@@ -141,7 +141,7 @@ pub fn assign_offered(
         GroupWork::of_state_partitions(state_partitions(members, offers, own, &mirrors));
     group_work.add_mirrors(&mirrors);
 
-    // Members keep partitions whose mirror cannot be told.
+    // Members keep the partitions whose mirror cannot be determined.
     for member in members {
         let is_untold = |mirror: &GroupMirror<'_>| {
             mirror.topics.is_none() && mirror.members.contains(&member.id)
@@ -198,7 +198,7 @@ impl GroupWork {
         }
     }
 
-    /// Leaves to `member` those of its mirrored partitions that no offer names.
+    /// Lets `member` keep those of its mirrored partitions that no offer lists.
     fn keep_with(&mut self, member: &Member) {
         for partition in &member.owned {
             if self.state_topics.contains(&partition.topic) {
@@ -213,7 +213,7 @@ impl GroupWork {
         }
     }
 
-    /// The leaders that the group's leader knows itself replace those of the offers.
+    /// The group leader's own view of the partition leaders overrides the offers.
     fn update_leaders(&mut self, own_work: &[Work]) {
         for work in own_work {
             if self.allowed.contains_key(&work.partition) {
@@ -283,7 +283,8 @@ fn state_partitions(
         if !both.is_empty() {
             *ids = both;
         } else if is_coordinated {
-            // No member has all mirrors of this partition. The mirror that works goes on.
+            // No member has all mirrors of this partition. The mirror that is already running keeps
+            // it.
             ids.clone_from(&mirror.members);
         }
     }
@@ -302,7 +303,7 @@ fn state_partitions(
     allowed
 }
 
-/// The far end of a path.
+/// The remote end of a network path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// The whole source of this mirror.
@@ -320,7 +321,7 @@ pub enum Duty {
     Mirror(Arc<str>),
 }
 
-/// The report of a member.
+/// A member's connectivity report: what it cannot reach, and which duties it leaves to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Paths {
     pub broken: BTreeSet<Target>,
@@ -342,7 +343,8 @@ impl Offer {
         self.paths.iter().flat_map(|paths| &paths.broken)
     }
 
-    /// This offer with a report, and without the mirrors that it withdraws.
+    /// This offer with a connectivity report, and without the mirrors that the member withdraws
+    /// from.
     pub fn with(mut self, paths: Paths) -> Self {
         self.mirrors
             .retain(|name, _| !paths.withdrawn.contains(&Duty::Mirror(Arc::clone(name))));
@@ -398,7 +400,7 @@ mod tests {
 
     #[test]
     fn a_mirror_and_its_state_partition_go_only_to_members_that_have_it() {
-        // "red" is at home in partition 1 of 2, and "blue" in partition 0.
+        // The record of "red" is in state partition 1 of 2, and that of "blue" in partition 0.
         let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 2));
         let members = [member("a", &[(STATE_TOPIC, 0)]), member("b", &[])];
         assert_eq!(
@@ -437,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_mirrors_in_one_state_partition_the_first_goes_on() {
+    fn the_running_mirror_keeps_a_state_partition_that_two_mirrors_need() {
         let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 1));
         let offers = [("a", red.clone()), ("b", blue)];
         for first in [0, 1] {
@@ -450,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_member_of_a_mirror_that_others_lack_sends_topics() {
+    fn only_the_first_member_sends_the_topics_of_a_mirror_that_others_lack() {
         let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 2));
         let mut group: Offers = [("a".into(), red.clone()), ("b".into(), red.clone())].into();
         let sends = |id, group: &Offers| red.sent(id, group, true) == red;

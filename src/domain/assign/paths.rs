@@ -1,9 +1,10 @@
-//! The network paths of the members, and the work that a member leaves to others because of them.
-//! Must not probe a path.
+//! Moves work away from a truemirror process that has worse network connectivity than the other
+//! members of its group. A *path* is its connection to a broker or to another member's listener. A
+//! *duty* is running a mirror or coordinating state topic partitions. The caller runs the probes.
 //!
-//! Each member reports its broken paths with its offer. It withdraws from a duty only if another
-//! member has had better paths for a while. So a cluster that is dead for all members moves no
-//! work.
+//! Each member reports its broken paths when it joins the group. It withdraws from a duty only if
+//! another member has had better paths for a while. So no work moves if a cluster is unreachable
+//! for all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use super::offers::{Duty, Offer, Offers, Paths, Target};
 
-/// So many equal probes in a row change the state of a path.
+/// This many consecutive probes with the same result change the state of a path.
 const PROBES: u8 = 3;
 /// A member returns to a duty after this time without a broken path. The time doubles with each
 /// withdrawal within `MEMORY` of the last.
@@ -19,7 +20,7 @@ const FIRST_REST: Duration = Duration::from_secs(30);
 const LONGEST_REST: Duration = Duration::from_secs(960);
 const MEMORY: Duration = Duration::from_secs(3_600);
 
-/// The broken paths to listeners on which a stop of the mirror depends: the ids of both members.
+/// The broken paths between members that stopping the mirror depends on, as pairs of member ids.
 pub fn blocked_listeners<'g>(
     group: &'g Offers,
     mirror: &'g str,
@@ -40,8 +41,8 @@ pub fn is_broken_for_all(group: &Offers, target: &Target) -> bool {
             .all(|offer| offer.broken().any(|broken| broken == target))
 }
 
-/// A member with the mirror, if the member `id` reaches no such member. It cannot forward a command
-/// then, and no work will move.
+/// A member that runs the mirror, if member `id` can reach none of them. It then cannot forward a
+/// command, and no work will move.
 pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<&'g Arc<str>> {
     let own = group.get(id)?;
     let mut owners = group
@@ -82,8 +83,8 @@ fn unreached_coordinators<'g>(
     })
 }
 
-/// The broken paths that hinder a member in a duty, counted by how much they hinder. The member
-/// with the lower handicap is the better one.
+/// The number of broken paths that affect a member in a duty, by severity. The member with the
+/// lower handicap is the better one.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Handicap<'g> {
     grave: usize,
@@ -157,8 +158,8 @@ impl DutyTimes {
         self.last_withdrawal.map_or(FIRST_REST, |last| last.rest)
     }
 
-    /// True once a change of the offer has been called for during the whole `delay`. `None` says
-    /// that no change is called for.
+    /// True once the offer has needed a change for the whole `delay`. `None` means that it needs no
+    /// change.
     fn is_change_due(&mut self, delay: Option<Duration>, now: Duration) -> bool {
         let Some(delay) = delay else {
             self.since = None;
@@ -182,7 +183,7 @@ impl DutyTimes {
     }
 }
 
-/// Makes the report of one member.
+/// Maintains the connectivity report of one member.
 #[derive(Debug, Default)]
 pub struct PathWatch {
     paths: Paths,
@@ -192,7 +193,7 @@ pub struct PathWatch {
 }
 
 impl PathWatch {
-    /// Goes on with the report of an earlier process.
+    /// Continues from the report of an earlier process.
     pub fn new(paths: Paths) -> Self {
         Self {
             paths,
@@ -204,11 +205,11 @@ impl PathWatch {
         &self.paths
     }
 
-    /// Takes a probe of each path that exists now: true if it has failed.
+    /// Records one probe result for each current path: true if the probe failed.
     pub fn probed(&mut self, failed: BTreeMap<Target, bool>) {
         let broken = &mut self.paths.broken;
         let earlier_streaks = std::mem::take(&mut self.streaks);
-        // A target without a probe does not exist any more, so its path hinders nobody.
+        // A target without a probe no longer exists, so its path does not matter.
         broken.retain(|target| failed.contains_key(target));
 
         for (target, has_failed) in failed {
@@ -227,7 +228,7 @@ impl PathWatch {
         }
     }
 
-    /// Withdraws from duties and returns to them, by the reports that the group has. Members of
+    /// Withdraws from duties and returns to them, based on the reports of all members. Members of
     /// older versions report nothing, so they do not count as better.
     pub fn decide(
         &mut self,
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_dies_and_returns_moves_nothing() {
+    fn a_source_outage_that_affects_all_members_moves_no_work() {
         assert_eq!(
             run(|second, _, target| is_source(target) && (101..902).contains(&second)),
             (vec![], 0)
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn work_goes_to_the_members_that_can_do_it() {
+    fn work_moves_to_the_members_with_working_connections() {
         assert_eq!(
             run(|_, _, target| *target == Target::Listener("3".into())),
             (vec!["3s".to_owned()], 1)
@@ -361,14 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_comes_and_goes_causes_few_moves() {
+    fn a_flapping_link_causes_few_reassignments() {
         let (_, moves) =
             run(|second, id, target| id == "1" && is_source(target) && second / 50 % 2 == 0);
         assert_eq!(moves, 3);
     }
 
     #[test]
-    fn a_mirror_stays_with_one_member_if_only_a_member_without_its_source_is_reached_by_all() {
+    fn one_member_keeps_the_mirror_if_the_only_reachable_member_lacks_the_source() {
         let (withdrawn, _) = run(|_, id, target| match target {
             Target::Source(_) => id == "1",
             Target::Listener(other) => id != "1" && &**other != "1",
@@ -379,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_reaches_no_owner_names_an_owner() {
+    fn a_member_that_cannot_reach_any_owner_of_a_mirror_reports_one_of_them() {
         let offer = |paths| Offer::new("s", 1, ["m"].into_iter()).with(paths);
         for (has_left, unreached, wanted) in [
             (true, "2", Some("2")),

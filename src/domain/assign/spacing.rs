@@ -1,17 +1,19 @@
-//! How often a member checks whether changed work needs a new generation. Must not read a clock.
+//! How often a truemirror process checks whether changed partitions or leaders require a rebalance
+//! of its group. Frequent checks give new partitions an owner sooner, but a rebalance disturbs
+//! every member.
 
 use std::time::Duration;
 
-/// Other members learn of a generation from their heartbeats, so it can take as long as this.
+/// Other members learn of a rebalance from their heartbeats, so one can take this long.
 const LONGEST: Duration = Duration::from_secs(1);
 
 const SHORTEST: Duration = Duration::from_millis(20);
 
-/// Each generation sends and assigns all partitions again.
+/// Each rebalance sends and assigns all partitions again.
 const PER_PARTITION: Duration = Duration::from_micros(100);
 
-/// The shortest time between two checks. New partitions have no owner until the next check. A
-/// member that is alone disturbs no other member, so only the number of its `partitions` limits it.
+/// The minimum time between two checks. New partitions have no owner until the next check. The only
+/// member of a group disturbs nobody, so just the number of its `partitions` limits it.
 pub fn check_spacing(members: usize, partitions: usize) -> Duration {
     if members != 1 {
         return LONGEST;
@@ -26,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_small_member_that_is_alone_checks_often() {
+    fn only_a_sole_member_with_few_partitions_checks_often_for_a_rebalance() {
         for (members, partitions, millis) in [
             (1, 0, 20),
             (1, 56, 20),

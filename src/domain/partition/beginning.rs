@@ -1,5 +1,7 @@
-//! Where the copy of a partition begins: with a prefix, with a gap, or with the next record. Must
-//! not fill or remove offsets.
+//! Decides what a partition appends first if the source's log starts above offset 0, and where the
+//! destination's log should start. A *prefix* is the range below the source's log start offset: it
+//! is filled with placeholder records, which DeleteRecords then removes (a *trim*). A *gap* is a
+//! range of records that expired before they were mirrored.
 
 use super::{Logs, State, TimePoint};
 use crate::state_topic::state::PartitionState;
@@ -8,7 +10,7 @@ use crate::state_topic::state::PartitionState;
 /// segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
 
-/// Offsets in front of a log that begins above 0. They are filled, and then removed.
+/// The offsets below a source's log start offset. They are filled, and then removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prefix<T> {
     /// The destination offset at which filling began.
@@ -39,9 +41,9 @@ pub enum Beginning {
 }
 
 impl<T: TimePoint> State<T> {
-    /// Decides how a partition goes on after a comparison. Both logs agree up to `cursor`, but the
-    /// source's log may begin above it. A partition that `is_new` was never mirrored in this topic,
-    /// so nobody expects its records there yet.
+    /// Decides how a partition continues after a comparison. Both logs agree up to `cursor`, but
+    /// the source's log may start above it. A partition that `is_new` was never mirrored into this
+    /// topic, so no consumer expects its records there yet.
     pub fn beginning(&self, cursor: i64, logs: &Logs, is_new: bool) -> Beginning {
         if !self.works() {
             return Beginning::Record;
@@ -50,8 +52,8 @@ impl<T: TimePoint> State<T> {
             return Beginning::Record;
         };
 
-        // The offsets in front of the source's log are a prefix if the copy lacks none of them, or
-        // if no consumer can miss them.
+        // The offsets below the source's log start are a prefix if the copy has all of them, or if
+        // no consumer can miss them.
         let is_prefix = match self {
             Self::Aligning { unread, .. } => is_new && (*unread || cursor >= end_offset),
             _ => false,
@@ -70,8 +72,8 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// Like [`State::beginning`], if the state topic says that a gap is filled as a prefix. No
-    /// group reads the records in front of it.
+    /// Like [`State::beginning`], for a gap that the state topic says is filled like a prefix. No
+    /// group reads the records before it.
     #[doc(hidden)]
     pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
         let mut state = self.clone();
@@ -136,25 +138,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_partition_without_readers_begins_with_a_prefix() {
+    fn only_a_new_partition_without_consumers_fills_the_offsets_below_the_log_start() {
         let prefix = |offsets, end_offset| Beginning::Prefix {
             offsets,
             end_offset,
         };
         let gap = |end_offset| Beginning::Gap { end_offset };
-        // The current, whether the partition is new, the cursor, the starts of both logs, and what
+        // The state, whether the partition is new, the cursor, the starts of both logs, and what
         // comes next.
         for (current, is_new, cursor, source, destination, next) in [
             (aligning(true, None), true, 0, 0, 0, Beginning::Record),
             (aligning(true, None), true, 0, 50, 0, prefix(50, 50)),
-            // A part of the prefix is there, or all of it.
+            // The prefix is partly or completely filled.
             (aligning(true, None), true, 20, 50, 0, prefix(30, 50)),
             (aligning(true, None), true, 50, 50, 0, prefix(0, 50)),
             (aligning(true, None), true, 50, 50, 50, Beginning::Record),
-            // Others copied the records, and the source has removed some since.
+            // Another tool copied the records, and the source has since removed some.
             (aligning(false, None), true, 70, 50, 0, prefix(-20, 50)),
             (aligning(false, None), true, 20, 50, 0, gap(50)),
-            // Consumers read the copy already.
+            // Consumers are already reading the copy.
             (aligning(true, None), false, 20, 50, 0, gap(50)),
             (State::aligning().copying(), true, 20, 50, 0, gap(50)),
             (
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_gap_is_a_prefix_until_it_is_trimmed() {
+    fn a_gap_recorded_as_a_prefix_is_filled_until_its_fillers_are_deleted() {
         let prefix = |offsets| Beginning::Prefix {
             offsets,
             end_offset: 50,
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_starts_where_the_source_starts_and_never_above_its_own_end() {
+    fn the_log_start_offset_follows_the_source_but_never_passes_the_high_watermark() {
         use PartitionState::{EpochFencing, Mirroring};
         let stopping = |only_prefix| State::Stopping {
             stop: Stop::Drain,
@@ -204,8 +206,8 @@ mod tests {
             trim: Trim::Idle,
         };
         let far = TRIM_EVERY * 3;
-        // The current, the recorded state, the source's start, the destination's high watermark,
-        // and the wanted start.
+        // The state, the recorded state, the source's start, the destination's high watermark, and
+        // the expected start.
         for (current, recorded, source, replicated, wanted) in [
             (State::aligning().copying(), Mirroring, 0, 40, None),
             (State::aligning().copying(), Mirroring, 30, 40, Some(30)),

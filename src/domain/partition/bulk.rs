@@ -1,5 +1,9 @@
-//! The bulk fill of a compacted partition in its owner: the next task, from the recorded
-//! [`FillStage`] and the facts. Must not do the tasks.
+//! The state machine of a *bulk fill*, which speeds up the first copy of a compacted partition. The
+//! offsets that compaction has emptied (*holes*) are filled with large batches of placeholder
+//! records (*fillers*) instead of one control record each. The segment is then rolled, and the
+//! destination's log cleaner removes the fillers. `Bulk::next` picks the next task from the
+//! recorded [`FillStage`], and the caller runs it. A *stop* makes the topic writable in a switch or
+//! failover.
 //!
 //! ```text
 //! None ─────► Filling    after the first response of the source, if a bulk fill is worthwhile
@@ -8,12 +12,12 @@
 //! Cleaning ─► None       when no replica has a filler; the same write has MIRRORING
 //! ```
 //!
-//! Only batches up to a time, the *horizon*, go into segments with fillers. The source has a later
-//! batch, which rolls the last of these segments, and `min.compaction.lag.ms` keeps none of them
-//! from the cleaner.
+//! Only batches up to a certain timestamp, the *horizon*, go into segments with fillers. It is
+//! chosen so that the source has a later batch, which rolls the last of these segments, and so that
+//! `min.compaction.lag.ms` does not delay their cleaning.
 //!
-//! The recorded stage is the truth. Everything here is forgotten with the append machine, and found
-//! again.
+//! The stage in the state topic is the source of truth. Everything here is discarded when the
+//! partition restarts, and rebuilt from that stage.
 
 use std::ops::{Range, Sub};
 use std::time::Duration;
@@ -32,10 +36,10 @@ const OBSERVE_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a check without a response.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// Checks without a response for this time are an obstacle.
+/// If checks get no response for this long, the bulk fill is blocked.
 const CHECK_LIMIT: Duration = Duration::from_secs(60);
 
-/// After this many refused batches, control records fill the remaining holes.
+/// After this many rejected batches, control records fill the remaining holes.
 const REFUSALS: u32 = 3;
 
 /// The closing append waits this long for a replica that is not in sync, which outlasts the restart
@@ -44,11 +48,11 @@ const REPLICA_LIMIT: Duration = Duration::from_secs(120);
 /// A stop waits less, because clients wait for it.
 const REPLICA_LIMIT_OF_STOP: Duration = Duration::from_secs(30);
 
-/// Under `segment.ms=1` a broker rolls a segment for a batch that is this much later than its first
-/// batch.
+/// With `segment.ms=1`, a broker rolls a segment for a batch whose timestamp is this much later
+/// than that of the segment's first batch.
 pub const ROLL_MS: i64 = 2;
 
-/// Why the holes behind the horizon get control records.
+/// Why the holes after the horizon are filled with control records.
 pub const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest \
                                   timestamp of the log, lies in the future, or is younger than \
                                   min.compaction.lag.ms";
@@ -64,7 +68,7 @@ pub enum Checked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     pub horizon: i64,
-    /// The last offset of the source stays for the closing append.
+    /// The last offset of the source is reserved for the closing append.
     pub source_end: i64,
 }
 
@@ -80,7 +84,7 @@ pub enum Gate {
     /// All entries, with control records for holes.
     Open,
     Shut,
-    /// These batches, with fillers for the holes in front of them.
+    /// Batches within these bounds, with fillers for the holes before them.
     Bulk(Bounds),
     /// Only the batch or the control record at `offset`. It rolls the segment.
     Closing {
@@ -121,14 +125,14 @@ pub struct BulkInputs<'a, T> {
     pub is_drained: bool,
     pub is_replicated: bool,
     /// The end of the log, once a stop has written its control record or the destination has
-    /// refused it.
+    /// rejected it.
     pub stopped_end: Option<i64>,
     /// The source's last stable offset.
     pub source_end: Option<i64>,
     pub has_entries: bool,
-    /// The first batch of the queue, also behind a hole.
+    /// The first batch in the queue, even if a hole precedes it.
     pub next_batch: Option<Span>,
-    /// The source has no batch to copy behind the queue.
+    /// The source has no more batches to copy beyond those in the queue.
     pub is_exhausted: bool,
     pub replicas: &'a [BrokerId],
     pub isr: &'a [BrokerId],
@@ -139,13 +143,13 @@ pub struct BulkInputs<'a, T> {
 pub enum BulkTask {
     /// A response or the next tick is awaited.
     Wait,
-    /// Find the horizon, or an obstacle.
+    /// Find the horizon, or the reason why a bulk fill is impossible.
     Check,
     /// Find out whether the brokers show the configs of this stage.
     Observe(FillStage),
     /// Find the first filler of these replicas.
     Scan(Vec<(BrokerId, Range<i64>)>),
-    /// Let the stop write a further control record.
+    /// Let the stop write another control record.
     FenceAgain,
     Write(FillStage),
     /// Write MIRRORING, without a stage.
@@ -187,7 +191,7 @@ struct StageProgress<T> {
     work: PartitionWork,
     stage: FillStage,
     gate: Gate,
-    /// The partition goes on to MIRRORING without a further fill.
+    /// The partition proceeds to MIRRORING without any more bulk filling.
     is_declined: bool,
     refusals: u32,
     goal: Option<FillGoal<T>>,
@@ -200,7 +204,7 @@ struct StageProgress<T> {
     has_compaction_lag: bool,
     /// A replica that is not in sync, and since when the partition has such a replica.
     absent: Option<(BrokerId, T)>,
-    /// A batch of this time or a later time surely rolls the segment.
+    /// A batch with at least this timestamp is certain to roll the segment.
     rolling_time: Option<i64>,
     /// The offset of the append that rolls the segment, or that follows the first control record of
     /// a stop.
@@ -223,14 +227,14 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
     }
 
-    /// Forgets the fill. The next start finds it again by the recorded stage. The obstacle stays,
-    /// because it explains the control records.
+    /// Discards the fill. The next start restores it from the recorded stage. The blocker is kept,
+    /// because it explains why control records are used.
     pub fn end(&mut self) {
         self.is_wanted = false;
         self.run = None;
     }
 
-    /// Says before the first record whether the partition may need a bulk fill.
+    /// Sets, before the first record, whether the partition may need a bulk fill.
     pub fn set_wanted(&mut self, is_wanted: bool) {
         self.is_wanted = is_wanted;
     }
@@ -297,7 +301,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
         let task = match (inputs.work, inputs.copied) {
             (PartitionWork::Stops, _) => run.stop(inputs),
-            // Somebody has reset the state of a partition that copies.
+            // The recorded state was reset while the partition was copying.
             _ if !self.is_wanted => {
                 run.gate = Gate::Open;
                 BulkTask::Mirror
@@ -317,7 +321,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
     }
 
-    /// Takes the response to [`BulkTask::Check`]. True if it is an obstacle.
+    /// Handles the response to [`BulkTask::Check`]. True if it blocks the bulk fill.
     pub fn checked(&mut self, response: Result<Checked, BulkRequestError>, now: T) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
@@ -348,7 +352,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         run.is_declined
     }
 
-    /// Takes the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show
+    /// Handles the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show
     /// the configs of the stage.
     pub fn observed(
         &mut self,
@@ -362,7 +366,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
     }
 
-    /// Takes the response to a scan. True if the replica is stuck from now on.
+    /// Handles the response to a scan. True if the replica has just become stuck.
     pub fn scanned(
         &mut self,
         broker: BrokerId,
@@ -374,8 +378,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         scans.is_some_and(|scans| scans.scanned(broker, clean_below, is_cleaning_off, now))
     }
 
-    /// The destination has refused a batch. The topic may be compacted again, so its config is
-    /// observed anew. True for the last try.
+    /// The destination has rejected a batch. The topic may be compacted again, so its config is
+    /// reread. True if this was the last attempt.
     pub fn refused(&mut self, message: &str) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
@@ -397,7 +401,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         true
     }
 
-    /// The progress of the fill, or its wait.
+    /// The progress of the fill, or what it is waiting for.
     pub fn reason(&self, now: T) -> Option<Reason> {
         if !self.is_wanted {
             return None;
@@ -515,16 +519,16 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
     }
 
     /// A stop can come in the middle of a hole. kafka-go misreads a segment whose last batch the
-    /// cleaner has emptied, so a control record follows the fillers. With a compaction lag, its
-    /// time would keep the cleaner from the segment.
+    /// cleaner has emptied, so a control record follows the fillers. With a compaction lag it is
+    /// omitted, because its timestamp would delay the cleaning of the segment.
     fn lacks_last_record(&self) -> bool {
         self.stage == FillStage::Filling
             && !self.has_compaction_lag
             && self.closing_offset.is_none()
     }
 
-    /// Every replica rolls by itself. A replica that misses the config needs a batch that is a
-    /// minute later.
+    /// Each replica rolls its segments independently. One that misses the config change only rolls
+    /// for a batch that is a minute later.
     fn observe_closing(&mut self, now: T) -> BulkTask {
         if self.awaits_replica(now) && !self.is_confirmed {
             return BulkTask::Wait;
@@ -572,7 +576,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
             FillStage::Prefix => BulkTask::Wait,
             FillStage::None => self.decide(inputs),
             FillStage::Filling => self.fill(inputs),
-            // An empty log has no filler. The topic was replaced, or the first batch was refused.
+            // An empty log has no filler. The topic was replaced, or the first batch was rejected.
             FillStage::Closing | FillStage::Cleaning
                 if copied <= inputs.start && inputs.is_drained =>
             {
@@ -642,8 +646,8 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         BulkTask::Wait
     }
 
-    /// Appends single entries until an entry has rolled the segment. A follower rolls only in front
-    /// of a whole response, so it must have all fillers first.
+    /// Appends one entry at a time until one has rolled the segment. A follower rolls only before a
+    /// whole fetch response, so it must have all fillers first.
     fn close(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let copied = self.copied;
         if !(inputs.is_drained && inputs.is_replicated) {
@@ -661,27 +665,27 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
             self.gate = Gate::Closing { offset: copied };
         }
 
-        // The config lasts only for seconds.
+        // The config stays in effect for only a few seconds.
         self.observe_closing(inputs.now)
     }
 
-    /// True if the append at the end of the copy surely rolls the segment.
+    /// True if the next append is certain to roll the segment.
     fn next_entry_rolls(&mut self, inputs: &BulkInputs<'_, T>) -> bool {
         let Some(batch) = inputs
             .next_batch
             .filter(|batch| batch.first_offset == self.copied)
         else {
-            // A hole gets a control record, which has the time of the broker.
+            // A hole gets a control record, which carries the broker's current time.
             return true;
         };
 
-        // A new owner knows only that its first batch and the present lie behind the horizon.
+        // A new owner knows only that its first batch and the current time are past the horizon.
         let later = batch.max_timestamp.min(inputs.now_ms).saturating_add(1);
         batch.max_timestamp >= *self.rolling_time.get_or_insert(later)
     }
 
-    /// Returns `when_clean` once no replica has a filler. Only a stop gives up a replica that is
-    /// not in sync, because clients wait for it.
+    /// Returns `when_clean` once no replica has a filler. Only a stop gives up on an out-of-sync
+    /// replica, because clients are waiting for it.
     fn clean(&mut self, end: i64, when_clean: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let awaits_replica = match self.work {
             PartitionWork::Stops => self.awaits_replica(inputs.now),
@@ -701,11 +705,11 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         }
     }
 
-    /// A stop needs no source: its control record rolls the segment, also if an earlier append has
-    /// failed to.
+    /// A stop does not need the source: its control record rolls the segment, even if an earlier
+    /// append failed to.
     fn stop(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         match (self.stage, inputs.stopped_end) {
-            // The fillers went with the topic that was replaced, so nothing is left to clean.
+            // The fillers were deleted with the replaced topic, so nothing is left to clean.
             _ if !inputs.is_same_topic => BulkTask::Write(FillStage::None),
             (_, None) if self.lacks_last_record() => {
                 self.request(BulkTask::Observe(FillStage::Filling), inputs.now)
@@ -792,7 +796,7 @@ mod tests {
     }
 
     #[test]
-    fn the_closing_append_waits_for_a_restarting_broker_but_a_stop_does_not() {
+    fn the_segment_roll_waits_for_an_out_of_sync_replica_and_a_stop_waits_less() {
         for (work, limit) in [(PartitionWork::Copies, 120), (PartitionWork::Stops, 30)] {
             let without_follower = |seconds| Inputs {
                 now: at(seconds),
@@ -809,7 +813,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fill_goes_through_all_stages() {
+    fn a_bulk_fill_goes_through_all_stages() {
         let mut bulk = wanted();
         let first = inputs(FillStage::None, 0);
 
@@ -873,7 +877,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_task_of_an_owner_follows_from_the_stage() {
+    fn a_new_owner_resumes_a_bulk_fill_from_the_recorded_stage() {
         let with = |stage, copied, change: fn(&mut Inputs)| {
             let mut inputs = inputs(stage, copied);
             change(&mut inputs);
@@ -927,7 +931,7 @@ mod tests {
     }
 
     #[test]
-    fn an_obstacle_leads_to_control_records() {
+    fn a_blocked_bulk_fill_falls_back_to_control_records() {
         let first = inputs(FillStage::None, 0);
         for (found, second, is_obstacle) in [
             (
@@ -951,7 +955,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_refusal_ends_the_fill() {
+    fn the_third_rejected_batch_ends_the_bulk_fill() {
         let mut bulk = filling(7_988);
         let at_second = |second| BulkInputs {
             now: at(second),
@@ -1017,7 +1021,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fill_ends_at_the_horizon_and_closes_with_a_batch_that_rolls() {
+    fn a_bulk_fill_ends_at_its_timestamp_limit_and_then_rolls_the_segment() {
         let mut bulk = filling(7_100);
         let at_batch = |stage, offset| BulkInputs {
             next_batch: batch(offset, offset + 1),
@@ -1038,7 +1042,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_stays_down_halts_neither_the_copy_nor_a_stop() {
+    fn a_broker_that_stays_down_blocks_neither_mirroring_nor_a_stop() {
         for (work, limit, last, gate) in [
             (PartitionWork::Copies, 120, Wait, Gate::Open),
             (PartitionWork::Stops, 30, Write(FillStage::None), Gate::Shut),

@@ -1,6 +1,7 @@
-//! The errors of the requests of a bulk fill. Must not decide about a retry.
+//! The errors of the requests made during a bulk fill, which fills the empty offsets of a compacted
+//! partition with placeholder records and waits for the log cleaner to remove them.
 
-/// Why a check, an observation or a scan has no result.
+/// Why a log cleaner check, a config read or a replica scan returned no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BulkRequestError {
     #[error("the partition has no leader")]

@@ -1,4 +1,10 @@
-//! The inputs and outputs of [`Lifecycle::on`](super::Lifecycle::on). Must not decide.
+//! The events and effects of [`Lifecycle::on`](super::Lifecycle::on), the state machine of one
+//! mirrored partition. The process that owns the partition feeds it events, and carries out the
+//! effects.
+//!
+//! A *stop* makes the destination partition writable in a switch or failover: it copies the last
+//! records, and may write a *fence*, a control record that makes the broker reject late requests. A
+//! *prefix* is the range of offsets below the source's log start offset.
 
 use std::ops::Range;
 
@@ -54,11 +60,11 @@ pub enum Event<T> {
     SourceContinued,
     /// The prefix that must be filled before the first record.
     Prefix(Option<Prefix<T>>),
-    /// Begins to copy, if the logs agree and the topic's configs are held.
+    /// Begins to copy, if the logs agree and the topic's config overrides are applied.
     Copy,
     /// The destination has all offsets below this offset.
     Acknowledged(i64),
-    /// Since when a new leader of the source has not confirmed that it has the copied records.
+    /// Since when a new source leader has failed to confirm that it has the copied records.
     SourceLeader { unconfirmed_since: Option<T> },
     /// Open transactions of the source hold the partition back; `None` when this ends.
     HeldBack(Option<HeldBack<T>>),
@@ -66,23 +72,23 @@ pub enum Event<T> {
     Trim(Trim<T>),
     /// The destination's log starts at this offset now.
     Trimmed(i64),
-    /// The partition no longer waits for a takeover, and real brokers lead it. Its log may have
-    /// grown.
+    /// The partition is no longer waiting for truemirror to lead it, and a real broker is its
+    /// leader. Its log may have grown.
     TakeoverEnded,
 
     /// The partition awaits no response of the destination.
     Drained,
     /// Takes the next step of a stop.
     StopStep(StopInputs<T>),
-    /// The source has told a stop where its log ends.
+    /// The source has reported its end offsets to a stop.
     SourceEnds(SourceEnds),
-    /// The source has told a stop which transactions are open.
+    /// The source has reported its open transactions to a stop.
     Undecided(Undecided),
-    /// A request of a stop has got no response, and is repeated.
+    /// A request of a stop received no response, and is retried.
     SourceSilent,
-    /// The stop goes on without the last records.
+    /// The stop continues without the last records.
     GiveUp(Shortfall),
-    /// The destination refuses the fence. Appends of a former owner can arrive until this time.
+    /// The destination rejects the fence. Appends of a former owner can arrive until this time.
     FenceRefused { until: T },
 }
 
@@ -134,7 +140,7 @@ pub enum Effect<T> {
     Fetch,
     /// Append what the queue has.
     Append,
-    /// Request that the configs of the topic are held.
+    /// Request the topic's config overrides.
     HoldConfigs,
     /// Tell the group that the partition is free, and forget it.
     Release,
@@ -145,8 +151,8 @@ pub enum Effect<T> {
     LeaveBehind(Shortfall),
     /// Read the ends of the source's log.
     ReadSourceEnds,
-    /// Read the ends of the source's log only to warn of the records that stay behind. The stop
-    /// does not wait for the response.
+    /// Read the ends of the source's log, only to warn about the records that are not mirrored. The
+    /// stop does not wait for the response.
     CountMissing,
     /// Read the transactions of the source in this range.
     ReadUndecided(Range<i64>),
@@ -200,11 +206,11 @@ pub struct FailureReport<T> {
 /// Why a stop does not copy the last records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shortfall {
-    /// The source does not answer.
+    /// The source is unreachable.
     SourceGone,
-    /// The partition has not got beyond the comparison of both logs.
+    /// The partition never got past the comparison of both logs.
     NeverMirroring,
-    /// The source did not send the offsets behind its last stable offset.
+    /// The source did not send the offsets after its last stable offset.
     Undecided,
     /// The partition was PAUSED or FAILED before the stop, as this message says.
     Halted(String),

@@ -1,4 +1,5 @@
-//! Why a partition is FAILED, and what ends the failure. Must not end it.
+//! Classifies why a mirrored partition is FAILED, and how it recovers: by an automatic retry, by
+//! `truemirror recover`, or once its whole topic can be mirrored again.
 
 use super::TimePoint;
 use crate::partition::retry::RetryPolicy;
@@ -6,7 +7,7 @@ use crate::partition::retry::RetryPolicy;
 /// The cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// It may pass, so the partition is tried again.
+    /// The error may be temporary, so the partition is retried.
     Passing,
     /// An operator has to act.
     Permanent,
@@ -23,8 +24,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Both logs differ. `offset` is the first different offset, if another destination topic would
-    /// help.
+    /// The cause when the two logs differ. `offset` is the first offset that differs, if recreating
+    /// the destination topic would help.
     pub fn of_difference(offset: Option<i64>) -> Self {
         offset.map_or(Self::Permanent, |offset| Self::Diverged { offset })
     }
@@ -46,11 +47,12 @@ pub struct Failure<T> {
     pub reason: String,
     /// How the failure ends.
     pub way_out: Recovery<T>,
-    /// The state topic has this failure. If it has another state than FAILED, that state is newer.
+    /// The failure has been written to the state topic. If that shows a state other than FAILED,
+    /// that state is newer.
     pub written: bool,
 }
 
-/// The end of a failure.
+/// How a failed partition recovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery<T> {
     /// A retry at this time.
@@ -119,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_pass_is_tried_again_and_not_forever() {
+    fn retries_only_retriable_failures_and_only_up_to_max_attempts() {
         let seconds = Duration::from_secs;
         let policy = RetryPolicy {
             initial: seconds(1),

@@ -1,12 +1,15 @@
-//! Decides whether a request can still land behind the end of a stopped log. Only then a stop
-//! writes its fence. Must not write it.
+//! When mirroring stops for a switch or failover, a delayed request of truemirror must not land
+//! among the applications' new records. This file decides whether one still could. Only then does
+//! the stop write a *fence*, a control record with a bumped producer epoch. The *owner* is the
+//! process that mirrors the partition.
 //!
-//! A batch fits only at its own offset, as long as the broker remembers our producer. So a late
-//! batch is harmless once the log has passed its offset. An earlier owner has sent only offsets
-//! that the source had when this owner took the partition over.
+//! As long as the broker remembers our producer, it accepts a batch only at its own offset. So a
+//! late batch is harmless once the log has passed that offset. An earlier owner has sent only
+//! offsets that the source had when this owner took over the partition.
 //!
-//! A former owner that still runs can fetch newer records. Without its lease it only continues its
-//! own appends, for [`LEASE_GRACE`]. One append of this owner ends that.
+//! A former owner that is still running can fetch newer records. After its group membership (its
+//! *lease*) expires, it only continues its own sequence of appends, for [`LEASE_GRACE`]. One append
+//! by this owner ends that.
 
 use std::time::Duration;
 
@@ -16,16 +19,16 @@ use super::stop::TimePoint;
 /// coordinator moves to another broker within it.
 pub const LEASE_GRACE: Duration = Duration::from_secs(60);
 
-/// No request arrives later than this after the event that left it behind. It includes
-/// [`LEASE_GRACE`].
+/// No request arrives later than this after it was abandoned. This includes [`LEASE_GRACE`].
 const LATEST_ARRIVAL: Duration = Duration::from_secs(120);
 
-/// The requests for a partition that may still be under way. `T` is a point in time.
+/// The requests for a partition that may still be in flight. `T` is a point in time.
 #[derive(Clone, Copy, Debug)]
 pub struct LateRequests<T> {
-    /// When this process took the partition over. `None` for the first owner of a turn.
+    /// When this process took over the partition. `None` for the first owner since mirroring
+    /// started in this direction.
     taken_over_at: Option<T>,
-    /// The first high watermark that the source has named since.
+    /// The first high watermark that the source has reported since then.
     source_end: Option<i64>,
     /// The end of the offsets that this owner has sent and the log is not known to have, and the
     /// time of the last request.
@@ -47,12 +50,12 @@ pub struct LogAtStop<T> {
     /// The broker checks the sequence of our producer's next batch, and does not forget the
     /// producer soon.
     pub is_producer_known: bool,
-    /// When a process last vanished from the group. It may be frozen or cut off.
+    /// When a process last dropped out of the group. It may be frozen or disconnected.
     pub member_lost_at: Option<T>,
 }
 
 impl<T: TimePoint> LateRequests<T> {
-    /// For the owner that has begun the turn.
+    /// For the first owner since mirroring started in this direction.
     pub fn of_first_owner() -> Self {
         Self {
             taken_over_at: None,
@@ -106,8 +109,8 @@ impl<T: TimePoint> LateRequests<T> {
             .is_some_and(|(sent, at)| log.end < sent && is_recent(Some(at)));
         let earlier_batch_fits = is_new_owner && self.source_end.is_none_or(|end| log.end < end);
 
-        // A broker takes any sequence from a producer that it has forgotten, also a batch that this
-        // owner has sent again.
+        // A broker accepts any sequence from a producer that it has expired, even a batch that this
+        // owner has resent.
         let may_have_sent_twice =
             (is_new_owner && self.has_appended) || is_recent(self.batch_lost_at);
         let repeated_batch_fits = !log.is_producer_known && may_have_sent_twice;
@@ -116,7 +119,8 @@ impl<T: TimePoint> LateRequests<T> {
             && is_recent(log.member_lost_at)
             && log.member_lost_at <= self.taken_over_at;
 
-        // A control record has no sequence. Only a higher producer epoch refuses it.
+        // A control record has no sequence. The broker rejects it only after a bump of the producer
+        // epoch.
         let filler_fits = is_recent(self.filler_lost_at);
 
         own_batch_fits
@@ -142,8 +146,8 @@ mod tests {
         late.acknowledged(10);
     }
 
-    /// Runs each story for a log that ends at offset 10. The request can land, or not; after
-    /// [`LATEST_ARRIVAL`] it never can.
+    /// Runs each scenario on a log that ends at offset 10, and checks whether a request can still
+    /// land. After [`LATEST_ARRIVAL`] it never can.
     fn check(start: LateRequests<Duration>, table: &[(&str, Story, bool)]) {
         for (name, story, wanted) in table {
             let mut late = start;
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_owner_fences_only_its_own_requests() {
+    fn the_first_owner_needs_a_fence_only_for_its_own_unacknowledged_requests() {
         let table: [(&str, Story, bool); 9] = [
             ("a dead source", |_, _| {}, false),
             ("behind", |late, _| late.source_ends_at(50), false),
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_owner_fences_until_it_has_passed_the_earlier_owner() {
+    fn a_new_owner_needs_a_fence_while_the_previous_owners_requests_can_land() {
         let table: [(&str, Story, bool); 9] = [
             ("a dead source", |_, _| {}, true),
             ("behind", |late, _| late.source_ends_at(11), true),

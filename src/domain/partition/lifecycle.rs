@@ -1,5 +1,10 @@
-//! The only code that changes the state of a partition: [`Lifecycle::on`]. Must not carry out an
-//! effect.
+//! The state machine of one mirrored partition, in the process that owns it. [`Lifecycle::on`]
+//! takes an event, changes the state and returns effects for the caller to carry out. No other code
+//! changes this state.
+//!
+//! It moves the partition from the state *recorded* in the state topic towards the state that the
+//! operator *desires*: mirroring, paused or stopped. A *stop* copies the last records and makes the
+//! destination writable, for a switch or failover.
 
 use super::events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 use super::failure::{Cause, Failure, Recovery};
@@ -99,7 +104,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 let copy = self.is_mirroring_desired().then_some(Effect::Copy);
                 return copy.into_iter().chain([Effect::Reconcile]).collect();
             }
-            // The next owner reconciles a partition that leaves.
+            // A revoked partition is reconciled by its next owner.
             (Event::Reconcile, state) if !state.leaves() => return self.reconcile(now),
             (
                 Event::Error {
@@ -195,8 +200,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
     fn assigned(&mut self, is_replaced: bool, now: &Now<'_, T>) -> Effects<T> {
         if self.state.leaves() {
-            // The partition came back before its last responses. It takes its next step like a new
-            // partition.
+            // The partition was reassigned to this process before its last responses arrived. It
+            // continues like a new partition.
             self.state = State::Unknown;
             self.desired = None;
         }
@@ -231,7 +236,8 @@ impl<T: TimePoint> Lifecycle<T> {
         Vec::new()
     }
 
-    /// The copy of records begins when a trim has removed the whole prefix.
+    /// Copying begins once DeleteRecords has removed all fillers below the source's log start
+    /// offset.
     fn trimmed(&mut self, start: i64) -> Effects<T> {
         self.state.set_trim(Trim::Idle);
 
@@ -302,7 +308,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    /// Goes on after a comparison: has the configs held, has MIRRORING written, and then copies.
+    /// Continues after a comparison: waits for the config overrides, writes MIRRORING, and then
+    /// copies.
     fn copy(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         let Some(offset) = now.machine.cursor() else {
@@ -311,7 +318,7 @@ impl<T: TimePoint> Lifecycle<T> {
 
         if !now.is_held() {
             // This write tells the mirror's coordinator that the topic is a copy of the source's,
-            // so that it holds the topic's configs.
+            // so that it applies the config overrides.
             let adopt = (recorded.adopted_below < 0 && now.recorded.is_settled()).then(|| {
                 Effect::Write(PartitionWrite {
                     adopted_below: Some(offset),
@@ -375,7 +382,8 @@ impl<T: TimePoint> Lifecycle<T> {
         ]
     }
 
-    /// Only a comparison tells what the log has after a takeover.
+    /// After truemirror has led the partition itself, only a comparison shows what the log
+    /// contains.
     fn end_takeover(&mut self, now: &Now<'_, T>) -> Effects<T> {
         // The response to the last request of a stop is dropped with the machine.
         if let Some(stop) = self.state.stop_mut() {
@@ -396,8 +404,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
     // ---- failures
 
-    /// True if a recover is newer than the failure of the topic. `sync` then checks the topic
-    /// again, and FAILED would undo the recover.
+    /// True if `truemirror recover` was run after the topic failed. `sync` then checks the topic
+    /// again, and writing FAILED would undo the command.
     fn is_recovered(&self, now: &Now<'_, T>) -> bool {
         let partition = now.name.partition;
         let recorded = now.recorded.value();
@@ -460,7 +468,7 @@ impl<T: TimePoint> Lifecycle<T> {
             State::Stopping { .. } => {
                 return self.stop_after_error((now.reasons.encode)(&reason));
             }
-            // The next owner, or the next topic, shows whether the failure is still there.
+            // The next owner, or the recreated topic, will show whether the failure persists.
             State::Draining { after, .. } if *after != After::Pause => {
                 return vec![Effect::Advance];
             }
@@ -600,7 +608,7 @@ impl<T: TimePoint> Lifecycle<T> {
         let recorded = now.recorded.value();
         let before = recorded.previous_state;
 
-        // Both values describe the state in front of the stop, so they are taken first.
+        // Both values describe the state before the stop, so they are computed first.
         let shortfall = self.shortfall(now);
         let is_countable = before != PartitionState::Failed
             || self.knows_recorded_failure()
@@ -608,8 +616,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
         let has_fillers = recorded.fill_stage.needs_cleaner();
         let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
-        // Only a request during the stop shows that the source is gone. A log with visible fillers
-        // takes no further record.
+        // Only a request made during the stop can show that the source is down. No more records are
+        // appended to a log with visible fillers.
         let may_catch_up = recorded.fill_stage == FillStage::None;
         self.state = self
             .state
@@ -689,8 +697,8 @@ impl<T: TimePoint> Lifecycle<T> {
         effects
     }
 
-    /// Goes on with the stop without the last records. Clients wait for the topic, and the records
-    /// stay at the source: `LeaveBehind` tells the operator.
+    /// Continues the stop without the last records, because clients are waiting for the topic. The
+    /// records remain only on the source, which `LeaveBehind` reports to the operator.
     fn give_up(&mut self, shortfall: Shortfall) -> Effects<T> {
         let Some(stop) = self.state.stop_mut() else {
             return Vec::new();
@@ -821,7 +829,7 @@ mod tests {
     }
 
     #[test]
-    fn events_lead_to_states_and_effects() {
+    fn each_event_yields_the_expected_state_and_effects() {
         use Effect::{Advance, Release, Restart, StandStill};
         use PartitionState::{Failed, LogTruncation, Mirroring, Paused, Pausing, Unknown};
         let leaving = || copying().draining(After::Leave);
@@ -924,9 +932,9 @@ mod tests {
         }
     }
 
-    /// A log that differs can be longer than its source and still lack records.
+    /// A diverged log can be longer than its source and still be missing records.
     #[test]
-    fn a_stop_counts_missing_records_only_after_a_failure_that_its_owner_knows() {
+    fn a_stop_counts_missing_records_only_if_the_cause_of_a_failure_is_known() {
         let waiting_for_repair = State::Failed(Failure {
             reason: WAITS_FOR_RECREATION.to_owned(),
             way_out: Recovery::Operator,
@@ -949,7 +957,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_stands_still_before_its_failure_is_written() {
+    fn a_partition_stops_mirroring_before_its_failure_is_written() {
         // The cause, the written number of attempts, and the second of the retry.
         for (cause, attempts, retry_at) in [
             (Cause::Passing, Some(1), Some(11)),

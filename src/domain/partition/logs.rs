@@ -1,4 +1,6 @@
-//! The state of a partition's logs, as both clusters reported it. Must not send requests.
+//! The last known start and end offsets of a mirrored partition on the source and the destination.
+//! From them it computes the lag, and detects records that another program has deleted from the
+//! destination.
 
 use std::ops::Range;
 
@@ -13,7 +15,7 @@ pub struct SourceEnds {
     pub high_watermark: i64,
 }
 
-/// The last known starts and ends of both logs. `None` before the first answer.
+/// The last known starts and ends of both logs. `None` before the first response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Logs {
     /// The first offset of the source's log.
@@ -30,7 +32,7 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// The source has answered a fetch.
+    /// Records the offsets from a fetch response of the source.
     pub fn fetched(&mut self, start: i64, ends: SourceEnds) {
         self.source_ends = Some(ends);
         // For a moment, a leader can report a log start above its end. It is ignored, because the
@@ -52,8 +54,8 @@ impl Logs {
         self.removed_below = self.removed_below.max(Some(start));
     }
 
-    /// True if [`Logs::found_start`] would fail. The source's start may have risen since its last
-    /// answer, so it must be read again first.
+    /// True if [`Logs::found_start`] would fail. The source's log start offset may have advanced
+    /// since its last response, so it must be reread first.
     #[doc(hidden)]
     pub fn seems_cut(&self, start: i64) -> bool {
         let mut logs = *self;
@@ -88,7 +90,7 @@ impl Logs {
         Some(ends.last_stable_offset.saturating_sub(copied).max(0))
     }
 
-    /// The number of undecided offsets at the source.
+    /// The number of offsets between the source's last stable offset and its high watermark.
     pub fn undecided(&self) -> Option<i64> {
         let ends = self.source_ends?;
         let undecided = ends.high_watermark.saturating_sub(ends.last_stable_offset);
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_of_logs_that_are_not_known() {
+    fn lag_and_common_offsets_are_unknown_until_both_clusters_have_responded() {
         let mut logs = Logs::default();
         assert_eq!(
             (logs.lag(), logs.undecided(), logs.common()),
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_does_not_start_above_its_end() {
+    fn a_log_start_offset_above_the_last_stable_offset_is_ignored() {
         let mut logs = Logs::default();
         logs.fetched(0, ends(20, 20));
         logs.fetched(21, ends(20, 20));
@@ -145,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn records_that_others_removed_from_the_copy_are_missed() {
+    fn records_deleted_from_the_destination_by_others_are_detected() {
         for (source_start, removed_by_us, start, is_missed) in [
             (0, 0, 0, false),
             (0, 0, 5, true),
-            // Removed there as well.
+            // Deleted from the source as well.
             (5, 0, 5, false),
-            // A new leader of the source shows what the one before had removed.
+            // A new source leader still has records that the previous one had deleted.
             (3, 5, 5, false),
             (3, 5, 6, true),
         ] {

@@ -1,5 +1,7 @@
-//! The state of a partition in the process that owns it. `Lifecycle::on` makes every change. Must
-//! not carry out an effect.
+//! The state of a mirrored partition, in the process that owns it. `Lifecycle::on` makes every
+//! change, and returns effects for the `mirror` crate to carry out. A partition first compares both
+//! logs (`Aligning`), and then copies records until it is paused, stopped for a switch or failover,
+//! or fails.
 //!
 //! ```text
 //! Unknown ──► Aligning ──► Copying ──► Draining ──► Resting (PAUSED)
@@ -8,9 +10,10 @@
 //!             Failed ◄─ any step
 //! ```
 //!
-//! A state is written before its effect: copying begins when the state topic has MIRRORING, and
-//! ends when it has PAUSING or STOPPING. FAILED is the exception: the partition stands still first.
-//! A bulk fill (`bulk.rs`) copies while the state topic has LOG_TRUNCATION.
+//! A state is written to the state topic before it takes effect: copying begins once that has
+//! MIRRORING, and ends once it has PAUSING or STOPPING. FAILED is the exception: the partition
+//! stops mirroring first. The first copy of a compacted partition can run while the state topic has
+//! LOG_TRUNCATION (`bulk.rs`).
 
 mod beginning;
 mod bulk;

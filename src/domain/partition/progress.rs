@@ -1,5 +1,6 @@
-//! Decides when a partition that waits counts as standing still. Must not depend on the cause of
-//! the wait.
+//! Detects a stalled partition: one that has been waiting for a minute, for whatever reason,
+//! without its destination high watermark advancing. It tells the caller when to log a warning, and
+//! when the partition recovers.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::TimePoint;
 /// Elections and restarts of brokers take less time.
 const STILL_AFTER: Duration = Duration::from_secs(60);
 
-/// The warning about a partition that still stands still is repeated after this time.
+/// How often the warning about a stalled partition is repeated.
 const REPEATED_AFTER: Duration = Duration::from_secs(600);
 
 /// The last time at which a partition advanced, or had nothing to wait for.
@@ -19,7 +20,7 @@ pub struct Progress<T> {
     warned_at: Option<T>,
 }
 
-/// News for the log.
+/// A change that should be logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Motion<T> {
     StandsStill { since: T },
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_stands_still_after_a_minute_of_waiting_without_a_new_record() {
+    fn a_partition_is_stalled_after_waiting_a_minute_without_progress() {
         let seconds = Duration::from_secs;
         let still = |since| {
             let since = seconds(since);

@@ -1,10 +1,12 @@
-//! The next offset to read at the source, and the problem there. Must not read.
+//! The fetch position of a partition on the source, and what prevents progress there, such as
+//! repeated empty responses, a corrupt batch or an unknown leader epoch. The fetcher reports each
+//! response, and learns whether to retry, investigate or fail.
 
 use crate::reasons::Reason;
 use crate::types::LeaderEpoch;
 
-/// From this many consecutive responses without a batch on, something is wrong. Fewer can happen
-/// when other partitions take all the room of a response.
+/// This many consecutive responses without a batch indicate a problem. Fewer are normal when other
+/// partitions fill up the response.
 const EMPTY_RESPONSES: u32 = 3;
 
 /// Damaged responses in a row before the partition is FAILED.
@@ -36,7 +38,8 @@ enum Problem {
     },
     /// The source's leader has the records, but does not know their epoch.
     UnknownEpoch,
-    /// The source is a copy, and has fillers there that its mirror will remove.
+    /// The source is itself a mirrored topic, and has placeholder records there that its mirror
+    /// will remove.
     Fillers,
     /// The batch cannot be copied.
     Batch {
@@ -47,7 +50,7 @@ enum Problem {
 }
 
 impl Reading {
-    /// Reads on at `offset`. Nothing is known about this offset yet.
+    /// Continues reading at `offset`. Nothing is known about this offset yet.
     pub fn at(offset: i64, epoch: LeaderEpoch) -> Self {
         Self {
             offset,
@@ -56,8 +59,8 @@ impl Reading {
         }
     }
 
-    /// The source has answered without a batch, although it has offsets there. True if it must be
-    /// found out whether a batch of an open transaction comes next.
+    /// Records a response without a batch, although the source has offsets there. True if the
+    /// caller must now check whether a batch of an open transaction comes next.
     pub fn is_silent(&mut self, has_open_transactions: bool) -> bool {
         let before = match self.problem {
             Problem::None => 0,
@@ -86,7 +89,7 @@ impl Reading {
         matches!(self.problem, Problem::Silence { is_probed, .. } if is_probed)
     }
 
-    /// The source need not have a batch there now.
+    /// Clears the count of empty responses, because no batch is expected at this offset now.
     pub fn may_be_silent(&mut self) {
         if let Problem::Silence { .. } = self.problem {
             self.problem = Problem::None;
@@ -100,12 +103,12 @@ impl Reading {
         }
     }
 
-    /// True if the source owes a batch.
+    /// True if the source has repeatedly returned no batch where it should have one.
     pub fn lacks_batch(&self) -> bool {
         matches!(self.problem, Problem::Silence { responses, .. } if responses >= EMPTY_RESPONSES)
     }
 
-    /// The source has sent a damaged batch. True if it may send a whole one the next time.
+    /// Records a corrupt batch from the source. True if the fetch should be retried.
     pub fn is_damaged(&mut self) -> bool {
         let before = match self.problem {
             Problem::Damage { responses } => responses,
@@ -126,8 +129,8 @@ impl Reading {
         self.problem == Problem::UnknownEpoch
     }
 
-    /// The batch there cannot be copied. The partition fails once everything in front of it is
-    /// appended.
+    /// Marks the batch at this offset as impossible to copy. The partition fails once everything
+    /// before it is appended.
     pub fn block(&mut self, kind: &'static str, reason: String) {
         self.block_for(kind, Reason::from(reason));
     }
@@ -171,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_transaction_is_looked_for_once_at_a_time() {
+    fn repeated_empty_responses_start_one_open_transaction_probe_at_a_time() {
         let mut reading = Reading::at(10, LeaderEpoch(1));
         for (has_open, probes) in [(true, false), (true, false), (false, false), (true, true)] {
             assert_eq!(reading.is_silent(has_open), probes);
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_stays_damaged_is_given_up_although_empty_responses_come_between() {
+    fn empty_responses_do_not_reset_the_retry_limit_for_a_corrupt_batch() {
         let mut reading = Reading::at(10, LeaderEpoch(1));
         for may_heal in [true, true, true, false] {
             assert!(!reading.is_silent(true));

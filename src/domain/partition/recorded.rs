@@ -1,5 +1,6 @@
-//! A partition in the state topic: its desired state, its recorded state, and the next write. Must
-//! not send the write.
+//! What the owner of a partition knows about its entry in the state topic: the state that the
+//! operator wants, the recorded state, and the write that is queued or in flight. Writes are
+//! coalesced, but a known data loss is never dropped. The caller sends them.
 
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
@@ -87,8 +88,8 @@ impl Recorded {
         self.queued = Some(write.in_place_of(self.queued.take().unwrap_or_default()));
     }
 
-    /// False for known losses. If they were written again, a loss would return that an operator has
-    /// just acknowledged.
+    /// Queues a write of `data_loss`, or returns false if it is already known. Writing it again
+    /// would bring back a loss that an operator has just acknowledged.
     pub fn queue_data_loss(&mut self, data_loss: DataLoss) -> bool {
         let is_new = data_loss != self.data_loss();
         if is_new {
@@ -118,7 +119,7 @@ impl Recorded {
         }
     }
 
-    /// Only the losses of a refused write are written again, on top of the state that is
+    /// Handles a rejected write. Only its data loss is written again, on top of the state that is
     /// [read](Self::read) next.
     pub fn refused(&mut self, write: &PartitionWrite) {
         let later = self.queued.take().and_then(|later| later.doubts);
@@ -163,12 +164,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_written_whatever_becomes_of_the_writes_around_it() {
+    fn a_gap_is_recorded_whether_earlier_writes_succeed_fail_or_are_postponed() {
         type Ending = fn(&mut Recorded, PartitionWrite);
         let postponed: Ending = Recorded::postponed;
         let refused: Ending = |recorded, write| recorded.refused(&write);
         let accepted: Ending = |recorded, write| recorded.accepted(&write, 2);
-        // A later gap, the end of the first write, and the gap that must still be written.
+        // A later gap, the outcome of the first write, and the gap that must still be written.
         for (more, ending, wanted) in [
             (None, postponed, (10, 20)),
             (None, refused, (10, 20)),

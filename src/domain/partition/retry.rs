@@ -1,4 +1,5 @@
-//! The times of retries. Must not wait or create random numbers.
+//! Exponential backoff with jitter for the retries of a FAILED partition. The caller supplies the
+//! random number and does the waiting.
 
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ mod tests {
     };
 
     #[test]
-    fn waits_double_up_to_the_maximum() {
+    fn the_backoff_doubles_up_to_the_maximum() {
         for (attempt, seconds) in [
             (0, 1),
             (1, 2),
@@ -65,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_spreads_by_a_fifth_and_never_further() {
+    fn jitter_changes_the_backoff_by_at_most_20_percent() {
         for (jitter, millis) in [
             (0.0, 800),
             (1.0, 1200),
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_run_out() {
+    fn retries_are_exhausted_at_max_attempts() {
         assert!(!POLICY.exhausted(99));
         assert!(POLICY.exhausted(100));
         assert!(

@@ -1,8 +1,9 @@
-//! The wait for the cleaners after a bulk fill: how far each replica is known to have no filler.
-//! Must not read a replica.
+//! Waits for the log cleaner to remove the placeholder records (*fillers*) with which truemirror
+//! filled the empty offsets of a compacted partition. It schedules *scans*, reads that look for the
+//! first remaining filler on a replica, and tracks how far each replica is clean.
 //!
-//! Every replica cleans by itself, and no request tells how far it is. A follower with fillers
-//! shows them when it becomes the leader.
+//! Each replica cleans independently, and no API reports its progress. A follower that still has
+//! fillers would expose them once it becomes the leader.
 
 use std::ops::{Range, Sub};
 use std::time::Duration;
@@ -97,8 +98,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         self.clean_since.is_some_and(|at| at + DELETE_DELAY <= now)
     }
 
-    /// A scan has found no filler below an offset, or has failed. True if the replica is stuck from
-    /// now on. A cleaner is not at fault while `is_cleaning_off` for the topic.
+    /// Records that a scan found no filler below an offset, or failed. True if the replica has just
+    /// become stuck. The cleaner is not blamed while `is_cleaning_off` holds for the topic.
     pub(super) fn scanned(
         &mut self,
         broker: BrokerId,
@@ -219,7 +220,7 @@ mod tests {
         scans.scanned(TWO, Ok(100), || false, at(13));
         assert_eq!(scans.due(&[ONE, TWO], at(13)), []);
         assert!(!scans.is_done(at(13)) && scans.is_done(at(14)));
-        // A new replica can have got its log from a leader with fillers.
+        // A new replica may have received its log from a leader that still had fillers.
         assert_eq!(
             scans.due(&[ONE, BrokerId(3)], at(14)),
             [(BrokerId(3), 0..100)]
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_without_progress_is_stuck_once() {
+    fn a_stuck_log_cleaner_is_reported_once() {
         let mut scans = Scans::new(0..100, at(0));
         scans.due(&[ONE], at(0));
         // The second, the first filler, and whether the topic is not compacted; then the result and

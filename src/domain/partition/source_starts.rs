@@ -1,9 +1,10 @@
-//! Remembers since when the source's log starts at which offset, so that the copy can follow late.
-//! Must not remove a record.
+//! Delays advancing the destination's log start offset after records are deleted on the source. It
+//! remembers when each log start offset of the source was first seen, and returns the one that is
+//! old enough to apply.
 //!
-//! An application can delete its input as soon as it has committed it. The copy of this commit
-//! waits for the application's output (`groups::marks`). Until it is written, a group at the
-//! destination still needs the deleted records.
+//! An application can delete its input as soon as it has committed its offset. That offset is
+//! synced only after the application's output has been mirrored (`groups::marks`). Until then, the
+//! group on the destination still needs the deleted records.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -39,8 +40,8 @@ impl<T> Default for SourceStarts<T> {
 }
 
 impl<T: TimePoint> SourceStarts<T> {
-    /// Begins each delay anew if the source was silent for longer than `longest_silence` before
-    /// `heard_at`. The commits have not been copied during that time either.
+    /// Restarts all delays if the source was unreachable for longer than `longest_silence` before
+    /// `heard_at`. Consumer offsets were not synced during that time either.
     pub fn note_answer(&mut self, heard_at: T, longest_silence: Duration) {
         let before = self.heard_at.replace(heard_at);
         if before.is_some_and(|before| before + longest_silence < heard_at) {
@@ -48,11 +49,11 @@ impl<T: TimePoint> SourceStarts<T> {
         }
     }
 
-    /// The source has answered at `heard_at`, and its log starts at `start`. Returns the highest
-    /// start that it has had `delay` before.
+    /// Records that the source responded at `heard_at` with the log start offset `start`. Returns
+    /// the highest log start offset that it had `delay` earlier.
     ///
-    /// The delay counts only up to the last answer. No commit is copied from a dead source, so no
-    /// record may go while the operator decides about a failover.
+    /// The delay counts only up to the last response. No offsets are synced from a source that is
+    /// down, so no record may be deleted while the operator decides on a failover.
     pub fn delayed(&mut self, start: i64, heard_at: T, delay: Duration) -> Option<i64> {
         // A new leader can show a lower start, and a new topic has other offsets.
         self.seen.retain(|seen| seen.offset <= start);
@@ -81,9 +82,9 @@ mod tests {
     const DELAY: Duration = Duration::from_secs(80);
 
     #[test]
-    fn a_start_is_due_when_the_source_has_answered_for_the_whole_delay() {
+    fn a_log_start_offset_is_applied_after_the_source_responded_for_the_whole_delay() {
         let mut starts = SourceStarts::default();
-        // (case, start, time of the last answer, due start)
+        // (case, start, time of the last response, due start)
         for (case, start, heard_at, due) in [
             ("a first start", 10, 0, None),
             ("a higher start", 20, 30, None),
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_returns_gets_the_whole_delay_again() {
+    fn the_delay_restarts_after_a_source_outage() {
         let mut starts = SourceStarts::default();
         for (heard_at, due) in [(0, None), (200, None), (240, None), (280, Some(10))] {
             let heard_at = Duration::from_secs(heard_at);
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_rises_all_the_time_is_followed_with_bounded_memory() {
+    fn a_constantly_advancing_log_start_offset_is_followed_with_bounded_memory() {
         let mut starts = SourceStarts::default();
         for second in 0..1_000_u32 {
             let start = i64::from(second);
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_delay_each_start_is_due_at_once() {
+    fn without_a_delay_each_log_start_offset_is_applied_immediately() {
         let mut starts = SourceStarts::default();
         for start in [1, 2, 3] {
             let due = starts.delayed(start, Duration::ZERO, Duration::ZERO);

@@ -1,5 +1,10 @@
-//! The states of a partition in the process that owns it, and the next step towards its desired
-//! state. Must not take the step.
+//! The in-memory states of a mirrored partition, and `State::next`, which picks the next step from
+//! the state *recorded* in the state topic towards the state that the operator *desires*. The
+//! caller takes the step.
+//!
+//! A *stop* makes the destination partition writable in a switch or failover. A *prefix* is the
+//! range below the source's log start offset, which is filled with placeholder records and then
+//! deleted.
 
 use std::time::Duration;
 
@@ -47,7 +52,7 @@ pub enum State<T> {
         /// The removal of the first offsets at the destination.
         trim: Trim<T>,
     },
-    /// The partition becomes an ordinary one.
+    /// Mirroring is ending, and the partition becomes writable.
     Stopping {
         /// The current step.
         stop: Stop<T>,
@@ -201,8 +206,9 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The state to write while records are copied. A new leader of the source has not confirmed
-    /// since `unconfirmed_since` that it has the copied records; `None` if it has.
+    /// The state to write while records are being copied, if any. `unconfirmed_since` is since when
+    /// a new source leader has failed to confirm that it has the copied records; `None` once it
+    /// has.
     pub fn fencing(
         &self,
         recorded: PartitionState,
@@ -223,7 +229,7 @@ impl<T: TimePoint> State<T> {
     }
 
     /// The first step of a stop. `before` is the state before STOPPING. `is_aligned` tells whether
-    /// records may be appended behind the copy, and `source_answers` whether more records can come.
+    /// records may be appended to the copy, and `source_answers` whether more records can arrive.
     pub fn stopping(
         &self,
         before: PartitionState,
@@ -313,7 +319,7 @@ pub struct Inputs {
 /// The next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The partition goes on with its work.
+    /// The partition continues its work.
     GoOn,
     /// The partition does nothing until the desired state changes.
     Rest,
@@ -403,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_finished_whatever_is_wanted_meanwhile() {
+    fn a_stop_completes_even_if_the_desired_state_changes() {
         for desired in DESIRED {
             let next = State::<Duration>::aligning()
                 .copying()
@@ -413,11 +419,11 @@ mod tests {
     }
 
     #[test]
-    fn work_is_not_begun_twice_and_a_failure_is_written_before_a_retry() {
+    fn mirroring_is_not_started_twice_and_a_failure_is_written_before_a_retry() {
         use PartitionState::{EpochFencing, Failed, LogTruncation, Mirroring};
         let retry = Recovery::Retry(Duration::from_secs(1));
         let topic = |is_permanent| Recovery::Topic { is_permanent };
-        // The state, the step if no write is on its way, the step otherwise, and whether a recorded
+        // The state, the step if no write is pending, the step otherwise, and whether a recorded
         // failure is retried.
         for (current, settled, unsettled, retries) in [
             (State::aligning(), Next::GoOn, Next::GoOn, false),
@@ -449,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_long_change_of_leaders_at_the_source_is_written() {
+    fn only_a_slow_source_leader_change_is_recorded_as_epoch_fencing() {
         use PartitionState::{EpochFencing, Mirroring};
         let seconds = Duration::from_secs;
         for (current, recorded, since, written) in [
@@ -486,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_partition_that_copied_gets_the_last_records_before_it_is_stopped() {
+    fn only_a_partition_that_was_mirroring_catches_up_before_it_stops() {
         use PartitionState::{EpochFencing, Failed, LogTruncation, Mirroring, Paused};
         let prefix = Prefix {
             first_offset: 0,
@@ -534,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shown_state_follows_the_work() {
+    fn each_internal_state_maps_to_its_reported_partition_state() {
         use PartitionState as S;
         let stopping = State::Stopping {
             stop: Stop::Drain,

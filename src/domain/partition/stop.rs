@@ -1,8 +1,11 @@
-//! The way of a partition to STOPPED: the last records, the last responses, the fence and its
-//! replication. Must not do the tasks.
+//! The steps that take a mirrored partition to STOPPED, so that applications can write to it after
+//! a switch or failover: copy the last records, await the last responses, write the fence, and wait
+//! for its replication. `Stop::next` returns the next task, and the caller runs it. *Undecided*
+//! offsets are those after the source's last stable offset.
 //!
-//! The fence is a control record behind which the broker refuses late appends. If no append can be
-//! late (`late.rs`), the step `Fence` writes nothing, and only checks where the log ends.
+//! The *fence* is a control record with a bumped producer epoch, after which the broker rejects
+//! late appends from truemirror. If no append can be late (`late.rs`), the step `Fence` writes
+//! nothing, and only checks where the log ends.
 //!
 //! ```text
 //! CatchUp ──► AskUndecided ──► CatchUp ──► Drain ──► Fence ──► Replicate ──► End
@@ -16,7 +19,7 @@ use super::logs::SourceEnds;
 use super::undecided::Undecided;
 use crate::failover::source_liveness;
 
-/// The pause before the source is asked again that did not answer.
+/// The backoff before a request to an unresponsive source is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A point in time.
@@ -29,8 +32,8 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> TimePoint for T {}
 pub enum Stop<T> {
     /// The last records are copied.
     CatchUp(CatchUp<T>),
-    /// All decided records are copied. After the last responses, the source is asked for its
-    /// undecided offsets.
+    /// All records below the last stable offset are copied. After the last responses, the source is
+    /// asked for the offsets above it.
     AskUndecided {
         /// The source had undecided offsets up to this one, exclusive.
         end: i64,
@@ -46,7 +49,7 @@ pub enum Stop<T> {
         /// Its offset; `None` until the end of the destination's log is known.
         offset: Option<i64>,
     },
-    /// The destination refuses the fence.
+    /// The destination rejects the fence.
     Unfenced {
         /// The end of the destination's log, exclusive.
         end: i64,
@@ -75,22 +78,22 @@ pub struct CatchUp<T> {
     starved: Option<Starvation<T>>,
 }
 
-/// A time in which only records of the source are missing.
+/// A period in which the partition waits only for records from the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Starvation<T> {
     since: T,
-    /// The end of the copy. If it moves, records have come, and the time counts anew.
+    /// The end of the copy. If it moves, records have arrived, and the timer restarts.
     copied: i64,
 }
 
 /// The last offsets to copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// The source has not said yet where its log ends.
+    /// The source has not reported its end offsets yet.
     Unknown,
-    /// All offsets that were decided when the source was asked.
+    /// All offsets below the last stable offset that the source reported.
     Decided(SourceEnds),
-    /// The offsets behind them. Open transactions count as aborted.
+    /// The offsets after the last stable offset. Open transactions count as aborted.
     Undecided(Undecided),
 }
 
@@ -109,12 +112,12 @@ pub struct StopInputs<T> {
     pub is_silent: bool,
     /// Only the source keeps the partition waiting.
     pub lacks_records: bool,
-    /// The source has not answered for longer than a fetch waits.
+    /// The source has not responded for longer than a fetch can wait.
     pub source_is_silent: bool,
     /// The destination's high watermark.
     pub high_watermark: Option<i64>,
-    /// This process is surely the owner. A fence has no sequence, so the broker cannot refuse one
-    /// of a former owner.
+    /// This process is certainly the owner. A fence has no sequence, so the broker cannot reject
+    /// one from a former owner.
     pub may_decide: bool,
     /// The destination topic is still the mirrored topic. A replaced topic needs no fence, because
     /// truemirror writes nothing to it.
@@ -142,9 +145,9 @@ pub enum Task {
     StandStill,
     /// Ask the source for its undecided offsets in this range.
     AskUndecided(Range<i64>),
-    /// Give up the last records, because the source sends none.
+    /// Give up on the last records, because the source sends none.
     GiveUp,
-    /// Ask the destination where its log ends. The source does not matter any more.
+    /// Ask the destination where its log ends. The source no longer matters.
     LookAnew,
     /// Write the fence if a request can still land, or else check the end of the log.
     Fence,
@@ -222,8 +225,8 @@ impl<T: TimePoint> Stop<T> {
                 *ask_at = None;
                 Task::AskUndecided(inputs.copied..*end)
             }
-            // The fence cuts off no request of this owner, because all responses are in.
-            // `may_decide` says that it cuts off no later owner either.
+            // The fence invalidates no request of this owner, because all responses have arrived.
+            // `may_decide` ensures that it does not fence a later owner either.
             Self::Drain if inputs.is_silent && inputs.may_decide => match inputs.cursor {
                 None if inputs.is_same_topic => {
                     *self = Self::Fence { offset: None };
@@ -245,8 +248,8 @@ impl<T: TimePoint> Stop<T> {
                 let end = *end;
                 self.end(end, true)
             }
-            // The write of STOPPED may have been refused because another process wrote at that
-            // moment.
+            // The write of STOPPED may have been rejected because another process wrote
+            // concurrently.
             Self::End { end } if inputs.may_write => Task::Write { end: *end },
             Self::Drain
             | Self::Fence { .. }
@@ -285,7 +288,7 @@ impl<T: TimePoint> Stop<T> {
         )
     }
 
-    /// The source's records behind its last stable offset, while they are copied.
+    /// The source's records after its last stable offset, while they are being copied.
     pub fn undecided(&self) -> Option<&Undecided> {
         match self {
             Self::CatchUp(CatchUp {
@@ -296,8 +299,8 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The source has said where its log ends. Before the end of the destination's log is known,
-    /// this only shows that the source answers.
+    /// The source has reported its end offsets. Until the end of the destination's log is known,
+    /// this only shows that the source is reachable.
     pub fn source_answered(&mut self, ends: SourceEnds, is_positioned: bool, now: T) {
         if let Self::CatchUp(catch_up) = self {
             catch_up.ask_at = Some(now);
@@ -307,7 +310,7 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The source did not answer the last question. It is asked again later.
+    /// The source did not respond to the last request, which is retried later.
     pub fn source_was_silent(&mut self, now: T) {
         match self {
             Self::CatchUp(CatchUp { ask_at, .. }) | Self::AskUndecided { ask_at, .. } => {
@@ -365,8 +368,9 @@ impl<T: TimePoint> CatchUp<T> {
         self.ask_at.is_none()
     }
 
-    /// The goal is not reached. A partition is not fetched while the destination is slow, and then
-    /// hears nothing from the source. So a silent source is asked before it counts as gone.
+    /// Handles a goal that is not reached yet. While the destination is slow, the partition is not
+    /// fetched and hears nothing from the source. So the source is probed before it counts as
+    /// unreachable.
     fn wait(&mut self, inputs: &StopInputs<T>) -> Task {
         let StopInputs { now, copied, .. } = *inputs;
 
@@ -375,8 +379,8 @@ impl<T: TimePoint> CatchUp<T> {
             .starved
             .filter(|starvation| starvation.copied == copied);
         self.starved = is_starved.then(|| ongoing.unwrap_or(Starvation { since: now, copied }));
-        // The source has owed records for the whole limit. The stop gives them up, because clients
-        // wait for the topic.
+        // The source has sent none of the outstanding records within the limit. The stop gives up
+        // on them, because clients are waiting for the topic.
         if let Some(starvation) = self.starved
             && starvation.since + source_liveness::RECORDS < now
         {
@@ -408,8 +412,7 @@ mod tests {
         }
     }
 
-    /// A copy that ends at offset 10. The source and the destination answer, and nothing is
-    /// awaited.
+    /// A copy that ends at offset 10. Both clusters are responding, and no request is in flight.
     fn quiet() -> StopInputs<Duration> {
         StopInputs {
             now: Duration::from_secs(100),
@@ -431,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_the_source_had_comes_before_the_fence() {
+    fn a_stop_copies_all_source_records_before_it_writes_the_fence() {
         let mut inputs = quiet();
         let mut stop = Stop::begin(true, inputs.now);
         assert_eq!(stop.next(&inputs), Task::AskEnds);
@@ -474,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_tasks() {
+    fn each_step_of_a_stop_yields_the_expected_task() {
         let decided = || Goal::Decided(ends(50, 50));
         let ask_undecided = |ask_at| Stop::AskUndecided {
             end: 15,
@@ -492,7 +495,7 @@ mod tests {
                 |s| s.is_positioned = false,
                 Task::Wait,
             ),
-            // A silent source is asked whether it is there.
+            // An unresponsive source is probed.
             (catch_up(decided()), |_| {}, Task::Wait),
             (
                 catch_up(decided()),
@@ -538,7 +541,7 @@ mod tests {
             (unfenced(now), |_| {}, report(false)),
             (unfenced(now * 2), |_| {}, Task::Wait),
             (Stop::Replicate { end: 10 }, |_| {}, report(true)),
-            // A write of STOPPED is on its way.
+            // A write of STOPPED is in flight.
             (Stop::End { end: 10 }, |s| s.may_write = false, Task::Wait),
         ];
         for (mut stop, change, wanted) in table {
@@ -550,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_sends_no_records_is_given_up_unless_some_came_meanwhile() {
+    fn a_stop_gives_up_on_the_source_only_if_no_record_arrives_within_the_timeout() {
         for (copied_meanwhile, wanted) in [(10, Task::GiveUp), (11, Task::Wait)] {
             let mut inputs = StopInputs {
                 lacks_records: true,

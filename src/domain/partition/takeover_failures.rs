@@ -1,22 +1,25 @@
-//! Decides whether a partition may ask for another takeover after failed takeovers. Must not lead.
+//! Backoff for failed takeovers. In a takeover, truemirror briefly leads a destination partition as
+//! a broker to skip offsets. After a rejection or three retriable failures in a row, the partition
+//! requests no takeover for a minute, and fills the offsets by appending instead.
 
 use std::time::Duration;
 
 use super::stop::TimePoint;
 
-/// After this many retriable failures in a row, appends take over.
+/// After this many retriable failures in a row, the partition falls back to appends.
 const RETRIES: u8 = 3;
 
-/// A partition does not lead for this time after a refusal. Each attempt can make its clients wait.
+/// How long a partition requests no takeover after a rejection. Each attempt can make its clients
+/// wait.
 const PAUSE: Duration = Duration::from_secs(60);
 
 /// The result of a takeover for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TakeoverResult {
-    /// The log has grown, or has jumped.
+    /// The log end offset has advanced, by records or by skipped offsets.
     Advanced,
-    /// The takeover says nothing about the next takeover: another process had the broker id, or the
-    /// owner had other plans.
+    /// Counts as neither success nor failure: another process was using the broker id, or the owner
+    /// no longer needed the takeover.
     Void,
     /// A retry may succeed.
     Retriable,
@@ -69,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_or_three_failures_in_a_row_pause_the_takeovers() {
+    fn a_rejection_or_three_failures_in_a_row_pause_takeovers() {
         use TakeoverResult::{Advanced, Refused, Retriable, Void};
         for (results, pauses) in [
             (vec![Advanced], false),

@@ -1,6 +1,7 @@
-//! The transactions behind a source's last stable offset that a stop does not copy. They are
-//! aborted or still open, so no read_committed consumer of the source has seen their records. Must
-//! not read logs.
+//! Before a switch or failover, truemirror also copies the offsets after the source's last stable
+//! offset (the *undecided* ones). This file collects the transactions in that range that must be
+//! skipped. They are aborted or still open, so no read_committed consumer of the source has seen
+//! their records.
 
 use std::collections::HashMap;
 
@@ -11,13 +12,13 @@ use crate::types::ProducerId;
 pub struct Hidden {
     /// Its producer.
     pub producer_id: ProducerId,
-    /// The transaction's first offset behind the last stable offset.
+    /// The transaction's first offset after the last stable offset.
     pub first_offset: i64,
     /// The next offset after the transaction's end marker; `None` while it is open.
     pub end_offset: Option<i64>,
 }
 
-/// The offsets from the last stable offset to the high watermark at the time of the question.
+/// The offsets from the last stable offset to the high watermark, at the time of the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Undecided {
     /// The high watermark at that time.
@@ -27,7 +28,7 @@ pub struct Undecided {
 }
 
 impl Undecided {
-    /// The transactions that reach behind `offset`, in the form of a broker's list of aborted
+    /// The transactions that extend past `offset`, in the form of a broker's list of aborted
     /// transactions.
     pub fn aborted_from(&self, offset: i64) -> Vec<(ProducerId, i64)> {
         self.hidden
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_committed_behind_the_last_stable_offset_is_hidden() {
+    fn uncommitted_transactions_after_the_last_stable_offset_are_hidden() {
         let mut seen = Transactions::default();
         let id = ProducerId;
         seen.see(id(1), 10, 12, None); // stays open
@@ -124,7 +125,7 @@ mod tests {
             [(1, 10, None), (3, 15, Some(18)), (4, 22, Some(23))]
         );
         assert_eq!(undecided.open(), [1]);
-        // Of the third's two transactions the second is not hidden by the first.
+        // Producer 3's aborted transaction does not hide its next one.
         assert_eq!(undecided.aborted_from(10).len(), 3);
         assert_eq!(undecided.aborted_from(18), [(id(1), 10), (id(4), 22)]);
     }

@@ -1,5 +1,6 @@
-//! The waits that only some states of a partition have: for a comparison, a removal or a
-//! transaction. Must not ask brokers.
+//! What a mirrored partition can be waiting for: a comparison of both logs, a DeleteRecords request
+//! that advances the destination's log start offset (a *trim*), or an open transaction on the
+//! source. Only some variants of `State` track these, so this file also has their accessors.
 
 use super::{State, TimePoint};
 use crate::status::OpenTransaction;
@@ -9,7 +10,7 @@ use crate::status::OpenTransaction;
 pub struct Incomparable<T> {
     /// The reason, in words.
     pub reason: String,
-    /// Since when the logs differ in a way that may pass.
+    /// Since when the logs have differed in a way that may be temporary.
     pub differs_since: Option<T>,
 }
 
@@ -20,23 +21,23 @@ pub enum Trim<T> {
     Idle,
     /// A DeleteRecords request is in flight.
     InFlight,
-    /// DeleteRecords was refused.
+    /// DeleteRecords was rejected.
     Refused {
         /// It is not sent again before this time.
         until: T,
     },
 }
 
-/// A last stable offset of the source with undecided records behind it.
+/// A last stable offset of the source that is below its high watermark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldBack<T> {
     /// The offset.
     pub last_stable_offset: i64,
-    /// Since when the offset stands still.
+    /// Since when the offset has not moved.
     pub since: T,
     /// When the source was last asked for the reason.
     pub asked_at: Option<T>,
-    /// The transaction that the source has named.
+    /// The open transaction that the source has reported.
     pub by: Option<OpenTransaction>,
 }
 
@@ -101,7 +102,7 @@ mod tests {
     use crate::state_topic::state::PartitionState;
 
     #[test]
-    fn a_pause_and_a_stop_await_the_removal_of_the_state_before() {
+    fn pausing_or_stopping_keeps_track_of_a_delete_records_request_in_flight() {
         let mut current = State::aligning();
         current.set_trim(Trim::InFlight);
         let current = current.copying();

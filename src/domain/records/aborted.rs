@@ -1,6 +1,6 @@
 //! Finds the batches of aborted transactions in a Fetch response, like a read_committed consumer
-//! (`CompletedFetch` of Kafka's consumer). Must not read records: the caller knows the abort
-//! markers.
+//! (`CompletedFetch` of Kafka's consumer). It sees only batch headers, so the caller says which
+//! batches are abort markers.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;

@@ -1,5 +1,10 @@
-//! Decides whether the copy can continue from the source, by the ends and records of both logs.
-//! Must not read logs.
+//! Before truemirror appends to a destination log, it checks that the log is a copy of the
+//! source's. This file has the rules: what the start and end offsets of both logs imply, which
+//! offsets must be compared, who may have written them, and how the check can fail. The caller
+//! reads the logs.
+//!
+//! Records that were in the destination before this mirror started are *adopted*. A *turn* is a
+//! period during which a topic is mirrored in one direction.
 
 use std::time::Duration;
 
@@ -12,7 +17,8 @@ use crate::types::ProducerId;
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
 pub const COMPARED_OFFSETS: i64 = 1_000;
 
-// A failback must compare all offsets that an overlap may have left unconfirmed.
+// A failback must compare all offsets that appends without a replication wait may have left
+// unconfirmed.
 const _: () = assert!(crate::append::unconfirmed::MAX_OFFSETS <= COMPARED_OFFSETS);
 
 /// Starts and ends of both logs. `_end` offsets are exclusive.
@@ -30,9 +36,9 @@ pub struct BothLogEnds {
     pub destination_last_stable_offset: i64,
 }
 
-/// Records that both logs have, because truemirror copied one log from the other before. They are
-/// not compared again, except for the last [`COMPARED_OFFSETS`]: the turn is recorded with the ids
-/// of both topics, and a log changes at its end, where that comparison looks.
+/// Records that both logs have, because truemirror copied one log from the other earlier. Only the
+/// last [`COMPARED_OFFSETS`] of them are compared again. That is enough because the turn is
+/// recorded with both topic ids, and a log changes only at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommonRecords {
     /// Both logs have the same records below this offset; 0 if unknown.
@@ -47,9 +53,8 @@ pub struct CommonRecords {
 }
 
 impl CommonRecords {
-    /// The ends as if the source began where the destination does, if only the destination's own
-    /// retention has removed the records in front. Any other removal stays visible, and
-    /// [`judge_ends`] refuses it.
+    /// Raises the source's start to the destination's, if only the destination's own retention has
+    /// removed the earlier records. Any other removal stays visible, and [`judge_ends`] rejects it.
     pub fn without_removed(self, ends: BothLogEnds) -> BothLogEnds {
         let start = ends.destination_log_start_offset;
         if start > self.removable_below() {
@@ -67,7 +72,8 @@ impl CommonRecords {
     }
 }
 
-/// Reaction to records that the source removed before the copy (`mirror.policy.on_gap`).
+/// What to do about records that the source deleted before they were mirrored
+/// (`mirror.policy.on_gap`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnGap {
     /// Fill their offsets and warn.
@@ -77,7 +83,7 @@ pub enum OnGap {
     Fail,
 }
 
-/// The verdict by the ends of both logs alone.
+/// The result of checking only the start and end offsets of both logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InitialCheck {
     /// The destination is empty, and the source starts at its end.
@@ -154,7 +160,7 @@ pub enum AlignFailure {
         /// The producer of the first additional record.
         producer_id: ProducerId,
     },
-    /// The destination is ahead only by the control records of a stop.
+    /// The destination is ahead only by the control records written when mirroring last stopped.
     #[error(
         "the destination is ahead: the source ends at offset {source_end}, where the destination \
          has the control record of a stop, so the next record of the source cannot be copied"
@@ -198,8 +204,9 @@ pub enum AlignFailure {
     },
 }
 
-/// After an election, a source can show records again that the previous leader had removed.
-/// Followers learn of a new log start with their next fetch, so this passes within this time.
+/// After an election, a source can again show records that the previous leader had deleted.
+/// Followers learn of a new log start offset with their next fetch, so that resolves within this
+/// time.
 const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
 impl AlignFailure {
@@ -219,9 +226,9 @@ impl AlignFailure {
         Reason::new(code, self.to_string())
     }
 
-    /// True if the failure may pass by itself: a new source leader shows records that the previous
-    /// leader had removed, and that truemirror then removed from the copy. Only for a log that was
-    /// `mirrored_before`. `lasted` is the duration of the failure.
+    /// True if the failure may resolve automatically: a new source leader shows records that the
+    /// previous leader had deleted, and that truemirror then deleted from the copy. This applies
+    /// only to a log that was `mirrored_before`. `lasted` is the duration of the failure.
     pub fn may_pass(&self, mirrored_before: bool, lasted: Duration) -> bool {
         matches!(self, Self::BeginningMissing { .. })
             && mirrored_before
@@ -242,8 +249,8 @@ impl AlignFailure {
     }
 }
 
-/// Judges the ends of both logs. `ahead_by` is the producer of the destination's batch at the
-/// source's end, if the destination is ahead.
+/// Checks the start and end offsets of both logs. If the destination is ahead, `ahead_by` is the
+/// producer of its batch at the source's end offset.
 pub fn judge_ends(ends: &BothLogEnds, ahead_by: ProducerId) -> InitialCheck {
     let BothLogEnds {
         source_log_start_offset: source_start,
@@ -358,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_missing_beginning_passes_for_a_while_and_only_where_there_was_one() {
+    fn only_a_higher_log_start_of_a_mirrored_log_is_retried_and_only_for_a_minute() {
         let missing = AlignFailure::BeginningMissing {
             source_start: 3,
             destination_start: 5,
@@ -454,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_transaction_stops_first() {
+    fn an_open_transaction_on_the_destination_is_reported_first() {
         let open = BothLogEnds {
             destination_last_stable_offset: 5,
             ..ends((0, 3), (0, 9))
@@ -466,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn only_records_below_our_first_batch_are_adopted() {
+    fn other_producers_are_accepted_only_below_the_first_mirrored_batch() {
         let seen = |batches: &[ProducerId]| {
             let mut ownership = Ownership::new(vec![ProducerId(5), OURS]);
             let verdict = batches
@@ -489,8 +496,8 @@ mod tests {
     }
 
     #[test]
-    fn clients_may_have_written_between_two_rounds() {
-        // Our first round, clients after its stop, and our second round from offset 2 on.
+    fn client_records_between_two_periods_of_mirroring_are_accepted() {
+        // Our first turn, clients after its stop, and our second turn from offset 2 on.
         let mut ownership = Ownership::new(vec![OURS]).adopted_below(Some(2));
         for (offset, producer_id) in [(0, OURS), (1, THEIRS), (2, OURS)] {
             assert_eq!(ownership.see(offset, producer_id), Ok(()));

@@ -1,9 +1,10 @@
-//! The offsets of a topic that a cleaner may have worked on. Must not read configs or logs.
+//! Determines up to which offset the log cleaner may have removed records from a partition. Below
+//! that offset, a comparison of source and destination must tolerate missing records.
 //!
-//! Kafka keeps the holes of a log when `cleanup.policy` changes from `compact` to `delete`, and
-//! each replica has cleaned at its own times. So the present policy does not explain them, and a
-//! note remembers the earlier one. The note is *open* while the topic is compacted. After the
-//! change it is *closed*: it has the ends of the source's partitions at that time.
+//! Kafka keeps the holes in a log when `cleanup.policy` changes from `compact` to `delete`, and
+//! each replica has cleaned at different times. The current policy then does not explain them, so a
+//! *note* in the state topic remembers the earlier one. The note is *open* while the topic is
+//! compacted. After the change it is *closed*, and has the source's end offsets at that time.
 
 use super::align::CommonRecords;
 use crate::state_topic::compaction::Compaction;
@@ -25,7 +26,7 @@ impl CompactionNotes {
     /// the topic was never seen compacted.
     pub fn compacted_below(&self, partition: i32, common: CommonRecords) -> i64 {
         // A stopped or deleted mirror does not close its note. So that note counts only for the
-        // offsets of earlier turns.
+        // offsets that were mirrored earlier.
         let end_of_earlier_turns = match (common.running(), common.fact) {
             (Some(running), _) => running.written_from,
             (None, Some(stopped)) => stopped.history.log_end.unwrap_or(common.below),
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_counts_in_both_directions_until_both_topics_are_replaced() {
+    fn a_compaction_note_applies_in_both_directions_until_both_topics_are_replaced() {
         let none = TopicId::default();
         for (noted, asked, counts) in [
             ([A, B], [A, B], true),
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_offsets_from_the_time_of_the_compaction_count() {
+    fn only_offsets_written_before_compaction_was_disabled_count_as_compacted() {
         let open = Compaction::open(ids([A, B]));
         let closed = Compaction::closed([(0, 80)].into(), ids([A, B]));
         let round = |author, log_end| {

@@ -1,5 +1,5 @@
-//! The records of both logs: which batches are copied, and whether a copy agrees with its source.
-//! Must not read logs.
+//! Decisions about the records of a mirrored partition: how each fetched batch is copied, and
+//! whether the destination's log matches the source's. The callers read the logs.
 
 pub mod aborted;
 pub mod align;

@@ -1,4 +1,6 @@
-//! Plans appends for fetched batches. Must not see record bytes: the plan names batches by index.
+//! Decides how each batch of a Fetch response is copied to the destination: unchanged, re-encoded,
+//! or replaced by placeholder records (*fillers*). It sees only batch headers, and refers to
+//! batches by index.
 //!
 //! The copy gets the records that a read_committed consumer of the source sees, and fillers at
 //! offsets without a visible record.
@@ -75,7 +77,7 @@ pub fn plan<'a>(
         }
 
         let epoch = batch.partition_leader_epoch;
-        // The source returns batches in order and leaves none out, so it has no record in between.
+        // The source returns batches in order and skips none, so it has no record in between.
         if batch.base_offset > next_offset {
             fill(&mut actions, batch.base_offset, epoch);
             next_offset = batch.base_offset;
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn aborted_transactions_are_filled_with_their_markers_and_others_between_them_stay() {
+    fn aborted_transactions_become_fillers_and_interleaved_commits_are_copied() {
         let batches = [
             of(1, flagged(0, 3, TRANSACTIONAL)),
             of(2, flagged(3, 2, TRANSACTIONAL)),
@@ -258,7 +260,7 @@ mod tests {
             &[append(0), recode(1), append(2)],
         );
         check(4, &[empty, batch(12, 1)], &[filled(12), append(1)]);
-        // An empty batch names a codec that nobody needs.
+        // The codec of an empty batch does not matter.
         check(
             4,
             &[BatchHeader {
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_the_sources_broker_and_batches_that_begin_below_are_encoded_anew() {
+    fn log_append_time_batches_and_partly_copied_batches_are_reencoded() {
         check(
             0,
             &[flagged(0, 2, BatchHeader::LOG_APPEND_TIME)],
@@ -290,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_codec_stops_with_its_offset() {
+    fn an_unknown_codec_ends_the_plan_and_reports_its_offset() {
         let failure = PlanFailure::UnknownCodec {
             offset: 4,
             codec: 7,

@@ -1,4 +1,6 @@
-//! Chooses the offsets of the background verification, and limits its reads. Must not read logs.
+//! While a partition is mirrored, a background job compares samples of its source and destination
+//! logs. This file chooses the offsets of the next sample, tracks which share of the log is
+//! verified, and limits the bytes that the job reads.
 
 use std::ops::Range;
 
@@ -14,7 +16,7 @@ const LARGEST_SAMPLE: i64 = 1_000_000;
 /// Earlier samples are remembered in this many ranges at most.
 const MOST_RANGES: usize = 16;
 
-/// Offsets of which `compared` were found equal.
+/// A range of offsets, of which `compared` were found to be equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ComparedRange {
     offsets: Range<i64>,
@@ -36,8 +38,8 @@ fn length(offsets: &Range<i64>) -> i64 {
     offsets.end.saturating_sub(offsets.start).max(0)
 }
 
-/// The verified range of a partition: starts with the newest offsets and grows downwards with each
-/// sample.
+/// The verified range of a partition. It starts with the newest offsets, and grows towards the
+/// oldest with each sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     equal: Option<Range<i64>>,
@@ -174,28 +176,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_records_come_first_then_older_ones_down_to_the_start() {
+    fn samples_cover_new_records_first_and_then_older_ones_down_to_the_log_start() {
         let mut verified = Verified::default();
         assert_eq!(verified.end_offset(), None);
         for (log, sample) in [
             (0..2_500, 1_500..2_500),
             (0..2_500, 500..1_500),
-            // New ones have come.
+            // New records have arrived.
             (0..2_600, 2_500..2_600),
             // The source has removed some.
             (100..2_600, 100..500),
             // All of it is equal, and the next pass begins.
             (100..2_600, 1_600..2_600),
             (100..2_600, 600..1_600),
-            // More has come than one sample takes.
+            // More records have arrived than fit into one sample.
             (100..9_000, 8_000..9_000),
             (100..9_000, 7_000..8_000),
-            // The log was cut.
+            // The log was truncated.
             (100..200, 100..200),
             (200..200, 200..200),
         ] {
             assert_eq!(verified.next_sample(&log), sample, "{log:?} {verified:?}");
-            // A thousand offsets stay as many as fit.
+            // Keeps the sample size at 1,000 offsets.
             let offsets = u64::try_from(sample.end - sample.start).unwrap();
             verified.add(sample.clone(), offsets * SAMPLE_BYTES / 1_000);
             assert!(verified.end_offset().unwrap() >= sample.end);
@@ -203,12 +205,12 @@ mod tests {
     }
 
     #[test]
-    fn the_share_counts_each_compared_offset_once() {
+    fn the_verified_share_counts_each_compared_offset_once() {
         let mut verified = Verified::default();
         for (sample, log, share) in [
             (900..1_000, 0..1_000, 1_000),
             (800..900, 0..1_000, 2_000),
-            // New records have come faster than the samples.
+            // New records have arrived faster than the samples were taken.
             (1_900..2_000, 0..2_000, 1_500),
             (850..1_900, 0..2_000, 6_000),
             // The source has removed the records that were not compared.
@@ -244,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn one_percent_is_read_and_due_reads_are_no_debt() {
+    fn the_read_budget_is_one_percent_of_mirrored_bytes_and_never_negative() {
         let mut allowance = Allowance::default();
         for _ in 0..100 {
             assert!(!allowance.allows_a_sample());
@@ -257,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_offset_of_a_log_that_rests_is_compared(start in 0_i64..10_000, length in 0_i64..50_000, bytes in 1_u64..100_000_000) {
+        fn every_offset_of_an_idle_log_is_eventually_compared(start in 0_i64..10_000, length in 0_i64..50_000, bytes in 1_u64..100_000_000) {
             let log = start..start + length;
             let mut verified = Verified::default();
             let mut left = length;

@@ -1,5 +1,6 @@
-//! Finds the cluster that gets rescued records, for a mirror without a pair. Must not decide for a
-//! pair: its planner does.
+//! `truemirror replay` sends rescued records to the cluster that clients are using. This file
+//! determines that cluster for a mirror that has no reverse mirror configured as its pair. For a
+//! pair, `failback::planner` decides.
 
 use crate::failback::history::{Author, AuthoredTurn};
 use crate::failback::snapshot::Direction;
@@ -7,8 +8,9 @@ use crate::state_topic::state::DesiredState;
 
 /// The cluster that clients use for a topic. `desired` is the state of the topic in this mirror.
 ///
-/// A stopped topic does not prove that clients use the destination: a way back by hand may have
-/// moved them since. The `newest` turn between both topics shows that.
+/// A stopped topic does not prove that clients use the destination: a manual failback may have
+/// moved them since. The `newest` turn, the last period of mirroring between the two topics, shows
+/// that.
 pub fn direction_without_pair(
     desired: Option<DesiredState>,
     newest: Option<AuthoredTurn>,
@@ -36,7 +38,7 @@ mod tests {
     use crate::failback::history::History;
 
     #[test]
-    fn clients_are_at_the_source_of_a_running_turn_and_at_the_destination_of_a_stopped_one() {
+    fn the_source_is_active_while_mirroring_runs_and_the_destination_after_it_stops() {
         use Author::{Another, Itself, Reverse};
         use DesiredState::{Mirroring, Paused, Stopped};
         use Direction::{Destination, Open, Source};

@@ -1,4 +1,6 @@
-//! Decides which rescue topics a replay leaves out. Must not look at a record.
+//! Decides which rescue topics `truemirror replay` skips, and why. A rescue topic holds records
+//! that a repair removed from the standby, and a replay sends them to the active cluster. Risky
+//! ones, such as Kafka Streams changelogs, are replayed only if the operator names them.
 
 use std::fmt;
 
@@ -18,12 +20,13 @@ pub enum SelectedBy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handled {
     NotYet,
-    /// A replay has begun, and its journal is lost.
+    /// A replay has started, but the journal of its progress is lost.
     Unknown,
-    /// An operator has ended its task with `recover`.
+    /// An operator has dismissed it with `recover`.
     Acknowledged,
     Replayed,
-    /// Its records were rescued early, and have all stayed in their topic.
+    /// Its records were saved before the repair was approved, and none was removed from their
+    /// topic.
     Redundant,
     /// It has the records of a topic that was deleted and recreated.
     OldRecords {
@@ -80,8 +83,8 @@ const fn harm(application: Application) -> &'static str {
     }
 }
 
-/// Why a rescue topic of `topic` is left out. A name on the command line overrides the caution,
-/// because an ordinary topic can have a name like that of an internal topic.
+/// Why a rescue topic of `topic` is skipped, if it is. Naming it on the command line overrides the
+/// check for internal topics, because an ordinary topic can have a similar name.
 pub fn left_out(topic: &str, selected_by: SelectedBy, handled: Handled) -> Option<LeftOut> {
     match (handled, selected_by) {
         (Handled::Replayed, _) => Some(LeftOut::Replayed),
@@ -104,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_name_selects_an_internal_or_an_acknowledged_topic() {
+    fn internal_and_dismissed_rescue_topics_are_replayed_only_when_named() {
         let of_streams = Some(LeftOut::Internal(Application::Streams));
         for (topic, selected_by, handled, expected) in [
             ("orders", Pattern, NotYet, None),

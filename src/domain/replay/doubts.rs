@@ -1,5 +1,7 @@
-//! Decides whether the log of a compacted topic still shows every key that clients have written
-//! since the failover. Must not read a log.
+//! `truemirror replay` resends records that were lost in a failover. In a compacted topic it must
+//! not overwrite a key that clients have written since, so it looks for those keys in the active
+//! log. This file lists the warnings for when that log may no longer show all of them, for example
+//! because tombstones have expired.
 
 use std::fmt;
 use std::time::Duration;
@@ -37,16 +39,16 @@ impl fmt::Display for Doubt {
     }
 }
 
-/// The stop of a copy into the cluster that did not have the rescued records.
+/// Where mirroring into the now active cluster stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordedStop {
     /// The end of the copied records of the partition.
     pub offset: i64,
-    /// The time of the last command that has sent clients there. Only a pair records it.
+    /// The time of the last command that moved clients there. Only a pair of mirrors records it.
     pub time_ms: Option<i64>,
 }
 
-/// The facts about one partition with rescued records.
+/// The point at which the two logs of a partition with rescued records diverged.
 #[derive(Clone, Copy, Debug)]
 pub struct Fork {
     pub stop: Option<RecordedStop>,
@@ -60,14 +62,14 @@ pub struct Fork {
 }
 
 impl Fork {
-    /// A stop behind the first rescued record belongs to a later switch.
+    /// The stop of the failover. A stop after the first rescued record belongs to a later switch.
     fn failover(&self) -> Option<RecordedStop> {
         let stop = self.stop?;
         (stop.offset <= self.first_rescued_offset).then_some(stop)
     }
 
-    /// The first offset of the active log whose record counts as newer than the rescued ones. It
-    /// lies in front of the first rescued record if the first lost offsets were aborted or cleaned.
+    /// The first offset of the active log whose record counts as newer than the rescued ones. It is
+    /// before the first rescued record if the first lost offsets were aborted or compacted.
     pub fn offset(&self) -> i64 {
         let failover = self.failover();
         failover.map_or(self.first_rescued_offset, |stop| stop.offset)
@@ -95,9 +97,9 @@ impl Fork {
         doubts
     }
 
-    /// The highest age of a tombstone since the failover. Either time can be later than the
-    /// failover: a repeated command renews its time, and clients can have stayed at the old
-    /// cluster. So the earlier time counts. A time in the future proves nothing.
+    /// The maximum age of a tombstone written since the failover. Either timestamp can be later
+    /// than the failover: repeating the command updates its time, and clients may have stayed on
+    /// the old cluster. So the earlier one counts. A time in the future proves nothing.
     fn age(&self, now_ms: i64) -> Option<Duration> {
         let age_of = |time_ms: i64| u64::try_from(now_ms.checked_sub(time_ms)?).ok();
         let of_record = age_of(self.first_rescued_ms)?;
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_may_hide_a_newer_record_is_in_doubt() {
+    fn warns_if_the_active_log_may_no_longer_show_a_newer_record() {
         type Change = fn(&mut Fork);
         let cases: [(Change, &[Doubt]); 11] = [
             (|_| {}, &[]),

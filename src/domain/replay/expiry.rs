@@ -1,5 +1,5 @@
-//! Decides whether retention would delete a replayed record before consumers can read it. Must not
-//! read a log.
+//! Decides whether retention would delete a record that `truemirror replay` resends before
+//! consumers can read it, and computes the `retention.ms` that would keep it.
 //!
 //! A replayed record keeps its timestamp, and a broker deletes a segment by its newest timestamp.
 //! The commit marker does not protect the record, because it can begin the next segment.
@@ -21,13 +21,13 @@ impl Retention {
         let deletes = value("cleanup.policy")?.contains("delete");
         let keeps_timestamps = value("message.timestamp.type") != Some("LogAppendTime");
 
-        // The unlimited retention -1 is no unsigned number.
+        // Unlimited retention (-1) fails to parse as an unsigned number.
         let retention = Duration::from_millis(value("retention.ms")?.parse().ok()?);
         (deletes && keeps_timestamps).then_some(Self(retention))
     }
 
-    /// `None` if a record with this timestamp stays long enough. Otherwise the value under which it
-    /// stays for another day.
+    /// `None` if a record with this timestamp is retained long enough. Otherwise the retention that
+    /// keeps it for another day.
     pub fn needed_for(self, timestamp_ms: i64, now_ms: i64) -> Option<Duration> {
         let age = Duration::from_millis(now_ms.saturating_sub(timestamp_ms).try_into().ok()?);
         let remaining = self.0.saturating_sub(age);

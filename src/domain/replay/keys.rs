@@ -1,14 +1,16 @@
-//! Finds the keys of a compacted partition that have got a record since the failover, and the keys
-//! whose newer record a replay has overwritten. Must not read a log.
+//! `truemirror replay` resends *rescued* records, which never reached the active cluster before a
+//! failover. In a compacted partition they must not overwrite newer values. This file tracks the
+//! keys that clients have written since the failover, and the keys that a client and the replay
+//! wrote concurrently, so that the old value won.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
-/// The bytes of a [`RescuedKeys`]. With a million keys, it takes 1.5 % of all others for rescued.
+/// The size of a [`RescuedKeys`] filter. With a million keys, its false positive rate is 1.5%.
 const FILTER_BYTES: usize = 8 << 20;
 
-/// The keys of a rescue topic, as a Bloom filter with one hash. It knows each of them, and takes a
-/// few others for rescued. So a replay need not remember every key of the active log.
+/// The keys of a rescue topic, as a Bloom filter with one hash function. It saves a replay from
+/// remembering every key of the active log.
 #[derive(Debug)]
 pub struct RescuedKeys {
     bits: Vec<u8>,
@@ -61,12 +63,12 @@ struct NewerRecord {
     offset: i64,
     /// A replayed record follows it in the log.
     is_overwritten: bool,
-    /// A rescued record was left out for its sake.
+    /// A rescued record was skipped in its favor.
     has_prevailed: bool,
 }
 
-/// The keys that clients have written to one partition since the failover. It gets the records of
-/// the active log in their order.
+/// The keys that clients have written to one partition since the failover. Pass it the records of
+/// the active log in order.
 #[derive(Debug)]
 pub struct NewerKeys<'r> {
     rescued: &'r RescuedKeys,
@@ -111,7 +113,7 @@ impl<'r> NewerKeys<'r> {
         }
     }
 
-    /// True if a rescued record with this key must be left out.
+    /// True if a rescued record with this key must be skipped.
     pub fn prevails(&mut self, key: &[u8]) -> bool {
         let Some(record) = self.records.get_mut(key) else {
             return false;
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_record_of_a_client_since_the_failover_prevails() {
+    fn a_rescued_record_is_skipped_only_if_a_client_wrote_its_key_after_the_failover() {
         let rescued = rescued(&[b"newer", b"replayed", b"common", b"both", b"untouched"]);
         let mut keys = NewerKeys::new(&rescued);
         keys.written_by_client(b"common", 10);
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_raced_if_a_replayed_record_is_behind_the_last_one_of_a_client() {
+    fn a_key_is_reported_if_a_replayed_record_follows_its_last_client_record() {
         let rescued = rescued(&[b"raced", b"written again", b"later"]);
         let mut keys = NewerKeys::new(&rescued);
         keys.written_by_client(b"raced", 20);

@@ -1,4 +1,6 @@
-//! Records that an operator knows of a task, or accepts a cluster that was built anew.
+//! Records in the state topic that an operator has dismissed the warnings about a topic, or has
+//! accepted a rebuilt source cluster. The methods extend `Draft`, the pending changes to a state
+//! topic partition. A *note* is a small state record about a topic, such as a warning.
 
 use std::sync::Arc;
 
@@ -8,8 +10,8 @@ use crate::state_topic::state::DesiredState;
 use crate::topics::rescue::is_rescue_topic;
 
 impl Draft<'_> {
-    /// Records that an operator knows of the warnings about a topic or a rescue topic. Only the
-    /// warnings end: no record of a client and no ACL is removed.
+    /// Dismisses the warnings about a topic or a rescue topic. Only the warnings are cleared: no
+    /// client record and no ACL is removed.
     #[doc(hidden)]
     pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.acknowledge_late_writes(mirror, topic);
@@ -26,8 +28,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends the stopped topics of a mirror whose source was built anew. Their write fences went
-    /// with the old cluster.
+    /// Marks the stopped topics of a mirror as ended, because its source cluster was rebuilt. Their
+    /// write fences disappeared with the old cluster.
     #[doc(hidden)]
     pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
         for (topic, record) in &self.all_topics(mirror) {

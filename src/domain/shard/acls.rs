@@ -1,4 +1,6 @@
-//! Records the ACLs of a mirror. Must not create ACLs.
+//! Tracks in the state topic which ACLs a mirror has copied to the destination, so that it only
+//! ever deletes its own. `Shard` is the content of a state topic partition, and `Draft` its pending
+//! changes. The caller creates and deletes the ACLs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,8 +51,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Removes the records of these ACLs. No mirror removes an ACL without a record, so the caller
-    /// passes only ACLs that are gone, or that are to stay for good.
+    /// Removes the records of these ACLs. No mirror deletes an ACL without a record, so the caller
+    /// passes only ACLs that are gone or should stay permanently.
     pub fn forget_acls(&mut self, mirror: &Arc<str>, rules: impl IntoIterator<Item = AclRule>) {
         for rule in rules {
             let mirror = Arc::clone(mirror);

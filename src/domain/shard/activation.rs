@@ -1,4 +1,6 @@
-//! Records that a cluster has become the active cluster of a topic. Must not read a log.
+//! After a switch or failover has made this cluster active for a topic, records the topic's log
+//! start offsets in the state topic. The other cluster then keeps any older records, which may
+//! exist only there.
 
 use std::sync::Arc;
 

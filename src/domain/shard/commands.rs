@@ -1,5 +1,9 @@
-//! Reads and writes the records of commands. Must not decide what they say: `promotions` and
-//! `failback::planner` do.
+//! Reads and writes the `Commands` records in a state topic partition. For a pair of mirrors, each
+//! site stores its last switch or failover command per topic, and the last one it accepted from the
+//! other site. Together they determine the mirroring direction. `promotions` and
+//! `failback::planner` decide their content.
+//!
+//! A *turn* is one period of mirroring a topic in one direction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +33,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the records of commands of a deleted mirror. It takes no further turn, and its
-    /// stopped topics keep a record of their own (see [`Draft::forget_mirror`]).
+    /// Removes the command records of a deleted mirror. It will not mirror again, and its stopped
+    /// topics keep a record of their own (see [`Draft::forget_mirror`]).
     pub(super) fn remove_commands(&mut self, mirror: &Arc<str>) {
         let all_keys = self.shard.commands.keys().chain(self.commands.keys());
         let keys: Vec<_> = all_keys
@@ -42,7 +46,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Records that the configs of a copy are in force, unless the topic is stopped by now.
+    /// Records that the config overrides of a mirrored topic are applied, unless the topic has been
+    /// stopped meanwhile.
     #[doc(hidden)]
     pub fn note_held(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let Some(record) = self.topic(mirror, topic).filter(|record| record.is_held()) else {
@@ -66,8 +71,8 @@ impl Draft<'_> {
     /// have a later command, which the update would overwrite.
     #[doc(hidden)]
     pub fn update_commands(&mut self, mirror: &Arc<str>, updates: Vec<Update>) {
-        // The deletion of a mirror removes its records of commands once, so a later record would
-        // stay in the state topic.
+        // Deleting a mirror removes its command records only once, so a later record would stay in
+        // the state topic.
         if self.mirror(mirror).is_none_or(|mirror| mirror.deleting) {
             return;
         }
@@ -80,9 +85,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the records of commands for topics that are gone: a command belongs to one topic,
-    /// and must not give a direction to the next topic of the name. A record stays if it has
-    /// changed or if the mirror has the name again, because it can then be about that next topic.
+    /// Removes the command records of topics that no longer exist: a command belongs to one topic,
+    /// and must not set the direction of a new topic with the same name. A record stays if it has
+    /// changed or if the mirror has the name again, because it may then be about the new topic.
     #[doc(hidden)]
     pub fn forget_commands(&mut self, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) {
         for (topic, old) in topics {

@@ -1,4 +1,6 @@
-//! Records the retention of source topics, and ends config mismatches. Must not compare configs.
+//! Keeps two facts about topic configs in the state topic: the source topic's retention, which a
+//! failover needs when the source is down, and the *mismatches*, configs that differ from the
+//! source's after a switch or failover.
 
 use std::sync::Arc;
 
@@ -9,7 +11,8 @@ use crate::state_topic::values::TopicValue;
 use crate::topics::desired::Values;
 
 impl Draft<'_> {
-    /// Writes nothing for a topic that has been stopped or removed in the meantime.
+    /// Records the source's retention, unless the topic has been stopped or removed in the
+    /// meantime.
     #[doc(hidden)]
     pub fn renew_source_retention(
         &mut self,
@@ -22,8 +25,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends each mismatch whose config has another `effective` value now: an operator has chosen
-    /// it.
+    /// Clears each mismatch whose config now has a different `effective` value, because an operator
+    /// has chosen it.
     #[doc(hidden)]
     pub fn end_changed_mismatches(
         &mut self,

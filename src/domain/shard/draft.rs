@@ -1,4 +1,9 @@
-//! Collects the records of requests before the append. Must not decide which changes are allowed.
+//! A `Draft` holds the pending changes to one partition of the state topic (a `Shard`). Requests
+//! read through it, so they see each other's changes, and its records are then appended together.
+//! The other files of this module add the methods that decide which changes are allowed.
+//!
+//! There are three kinds of records: *states* of mirrors, topics and partitions, *notes* with
+//! additional facts that older versions ignore, and the switch and failover *commands* of a pair.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -35,8 +40,8 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// The records to append, in order. A large decision takes several appends, so a note or a
-    /// record of commands is written before the states and removed after them.
+    /// The records to append, in order. A large change takes several appends, so notes and command
+    /// records are written before the states, and removed after them.
     #[doc(hidden)]
     pub fn finish(self) -> Vec<ShardRecord> {
         let notes = self
@@ -61,7 +66,7 @@ impl<'s> Draft<'s> {
         records
     }
 
-    /// The records of states to append, in order.
+    /// Only the state records to append, in order.
     pub fn into_records(self) -> Vec<StateRecord> {
         let states = self.finish().into_iter().filter_map(|record| match record {
             ShardRecord::State(state) => Some(state),
@@ -112,7 +117,7 @@ impl<'s> Draft<'s> {
     }
 
     /// The names of the mirror's topics in the log, and of all topics in this draft. A name can
-    /// come twice.
+    /// appear twice.
     pub(super) fn topic_names(&self, mirror: &Arc<str>) -> impl Iterator<Item = &Arc<str>> {
         let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
         let drafted = self.records.iter().filter_map(|record| match &record.key {

@@ -1,5 +1,7 @@
-//! Records the progress of early rescues, and the fate of their records. Must not decide when a
-//! rescue runs.
+//! Tracks early rescues in the state topic. While the repair of a diverged standby waits for
+//! approval, an *early rescue* already saves the records that exist only there to a rescue topic.
+//! Its note records the progress and the records' *fate*: whether they were removed from their
+//! topic, and so need a replay, or have stayed.
 
 use std::sync::Arc;
 
@@ -41,7 +43,8 @@ impl Draft<'_> {
         rescues
     }
 
-    /// Returns false and writes nothing if the topic is being repaired, or is no longer mirrored.
+    /// Records the progress of an early rescue. Returns false and writes nothing if the topic is
+    /// being repaired, or is no longer mirrored.
     #[doc(hidden)]
     pub fn note_early_rescue(
         &mut self,

@@ -1,4 +1,6 @@
-//! Removes the records of topics that have ended. Must not decide whether a topic has ended.
+//! Removes all state topic records about a topic that has *ended*, so that its name is free for a
+//! new topic. A topic ends when it is gone from the clusters, or when it is stopped and will not be
+//! mirrored again. The caller decides that, and marks it with an `Ended` note.
 
 use std::collections::BTreeSet;
 
@@ -32,9 +34,9 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// Removes the records of an ended topic from this state partition. They are about topics that
-    /// are [gone](crate::topics::ending), and the mirror has removed its ACLs of the name. Or
-    /// their stop is complete, and they are finished or their source was built anew.
+    /// Removes the records of an ended topic from this state partition. Either the topics are
+    /// [gone](crate::topics::ending) and the mirror has removed its ACLs for the name, or their
+    /// stop is complete and they are finished or their source cluster was rebuilt.
     #[doc(hidden)]
     pub fn forget_ended(&mut self, ended: &NoteKey) {
         // The mirror's own state partition has the note. If the note is gone there, the removal is

@@ -1,5 +1,7 @@
-//! Records the leader epochs of the source, and the progress of a stop that raises those of the
-//! copy. Must not choose an election.
+//! Consumers that move to the destination need leader epochs above those they saw on the source. A
+//! switch or failover can raise them through leader elections, for which it reorders replicas. This
+//! file records the source's epochs, that progress and the original replica order in the state
+//! topic. The caller runs the elections.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use crate::types::LeaderEpoch;
 /// A change of the leader epochs in the record of a topic.
 #[derive(Clone, Debug)]
 pub enum EpochChange {
-    /// The source has shown these epochs.
+    /// The source has reported these epochs.
     Source(Vec<LeaderEpoch>),
     /// All partitions have their last records.
     Copied,
@@ -19,14 +21,14 @@ pub enum EpochChange {
     Begin(Vec<Origin>),
     /// The epoch of a partition stays too low, for this reason.
     Fail(Arc<str>),
-    /// The elections are over, and these partitions are not set back yet. `was_due` is false if the
-    /// elections only set partitions back.
+    /// The elections are over, and the replica order of these partitions is not restored yet.
+    /// `was_due` is false if the elections only restored partitions.
     End { left: Vec<Origin>, was_due: bool },
 }
 
 impl Draft<'_> {
-    /// Changes the leader epochs in the record of a topic. A change does not apply to a stop that a
-    /// start has ended.
+    /// Changes the leader epochs in the record of a topic. If the topic was started again
+    /// meanwhile, the change does not revive its stop.
     #[doc(hidden)]
     pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
         let record = self.topic(mirror, topic);
@@ -61,7 +63,7 @@ mod tests {
     use crate::types::BrokerId;
 
     #[test]
-    fn a_start_ends_the_raise_and_keeps_the_replica_order_to_set_back() {
+    fn a_start_cancels_the_epoch_raise_but_keeps_the_replica_order_to_restore() {
         let shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");

@@ -1,5 +1,7 @@
-//! Adds the configs of a bulk fill to the values that `stop` restores, and removes them. Must not
-//! choose the configs.
+//! A bulk fill temporarily overrides configs of a compacted destination topic, such as
+//! `cleanup.policy`, while it fills empty offsets with placeholder records. This file records the
+//! original values in the state topic so that `stop` can restore them, and drops them when the fill
+//! is over.
 
 use std::sync::Arc;
 
@@ -33,8 +35,8 @@ impl Draft<'_> {
         Some(restored)
     }
 
-    /// Removes the values to restore that a bulk fill has added. The caller has set these configs
-    /// back, so a stop has nothing left to do for them.
+    /// Removes the values to restore that a bulk fill has added. The caller has already restored
+    /// these configs, so a stop has nothing left to do for them.
     #[doc(hidden)]
     pub fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
@@ -50,7 +52,7 @@ mod tests {
     use crate::state_topic::values::TopicValue;
 
     #[test]
-    fn only_the_end_of_the_fill_or_a_stop_removes_its_configs_from_the_record() {
+    fn the_configs_to_restore_after_a_bulk_fill_are_kept_until_it_ends_or_stops() {
         let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
         let held = TopicValue {
             restored_configs: vec![("retention.ms".into(), None)],
@@ -75,7 +77,8 @@ mod tests {
             .unwrap();
         assert!(all.contains(&("segment.ms".into(), Some("7".into()))));
 
-        // A hold and a round of configs can have read the record before the fill began.
+        // The jobs that apply overrides and sync configs may have read the record before the fill
+        // began.
         draft.remember_topic(&mirror, &topic, held.clone());
         assert_eq!(restored(&draft), all);
         assert!(draft.renew_restored(&mirror, &topic, held.restored_configs.clone()));

@@ -1,5 +1,7 @@
-//! Records that the mirroring of topics has ended, winds these topics down, and resumes single ones.
-//! `readiness::finish` decides whether a topic may be finished.
+//! The state topic changes for `truemirror finish`, which ends the mirroring of topics after a
+//! migration. The finish is recorded first. Each topic is then *wound down*: its copy is stopped
+//! and its state records are removed. A single topic can later be resumed. `readiness::finish`
+//! decides whether a topic may be finished.
 
 use std::sync::Arc;
 
@@ -13,8 +15,8 @@ use crate::state_topic::values::TopicValue;
 use crate::topics::write_fence::may_take_over;
 
 impl Draft<'_> {
-    /// From now on no command and no plan changes the direction of these topics. Writes nothing and
-    /// returns false while a direction is changing.
+    /// Records the finish, after which nothing changes the direction of these topics. Writes
+    /// nothing and returns false while a direction is changing.
     #[doc(hidden)]
     pub fn note_finished(&mut self, mirror: &Arc<str>, finished: &Finished) -> bool {
         let is_switching = self
@@ -48,8 +50,8 @@ impl Draft<'_> {
 
     /// Takes the next step for a finished topic: stops its copy, or has its records removed.
     ///
-    /// The stop is no failover: it records no command, and both sites of a pair have recorded the
-    /// finish before, so neither takes its turn afterwards.
+    /// This stop is not a failover. It records no command, and both sites of a pair have already
+    /// recorded the finish, so neither starts mirroring afterwards.
     #[doc(hidden)]
     pub fn wind_down(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if !self.is_finished(mirror, topic) {
@@ -108,7 +110,8 @@ impl Draft<'_> {
         self.remove_unmirrored(mirror, topic);
     }
 
-    /// Moves the fence that `finish` has left into the record of a topic that is mirrored again.
+    /// Moves the write fence that `finish` left in place into the record of a topic that is
+    /// mirrored again.
     #[doc(hidden)]
     pub fn take_left_fence(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let key = NoteKind::LeftFence.of(mirror, topic);

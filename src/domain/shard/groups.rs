@@ -1,5 +1,11 @@
-//! Records the commits and configs of groups that belong to a mirror. Must not decide which commits
-//! these are.
+//! Tracks in the state topic which consumer offsets and group configs on the destination belong to
+//! a mirror. Offset sync may move a group backwards only from an offset that is recorded here, so
+//! it never undoes the progress of a real consumer.
+//!
+//! Offsets that were committed before the current copy of a topic began, for example before a
+//! repair truncated it, are *inherited*, and may be replaced too. A group's *limit* is the offset
+//! to which it must be rewound, because the records it read from there on are gone. `Shard` is the
+//! content of a state topic partition, and `Draft` its pending changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +24,7 @@ fn state_key(mirror: &Arc<str>, key: GroupKey) -> StateKey {
 }
 
 impl Shard {
-    /// The records of a mirror about groups, from the key `first` on.
+    /// A mirror's group records, starting at the key `first`.
     fn group_records_from(
         &self,
         mirror_name: &Arc<str>,
@@ -35,7 +41,7 @@ impl Shard {
         })
     }
 
-    /// True if the mirror has copied the commit of any group in this topic.
+    /// True if the mirror has synced the offsets of any group for this topic.
     #[doc(hidden)]
     pub fn has_commits(&self, mirror_name: &Arc<str>, topic: &Arc<str>) -> bool {
         let first = GroupKey::Commits {
@@ -46,7 +52,7 @@ impl Shard {
         matches!(next, Some((GroupKey::Commits { topic: name, .. }, _)) if name == topic)
     }
 
-    /// The records of a mirror about groups, in the order of their keys.
+    /// A mirror's group records, in key order.
     #[doc(hidden)]
     pub fn group_records(
         &self,
@@ -57,7 +63,8 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// The new records of a mirror about groups, from the key `first` on and while their keys fit.
+    /// A mirror's group records including this draft's changes, starting at the key `first` and for
+    /// as long as `fits` accepts the keys.
     fn group_range(
         &self,
         mirror_name: &Arc<str>,
@@ -84,7 +91,7 @@ impl Draft<'_> {
         records
     }
 
-    /// The new records of a mirror about groups.
+    /// A mirror's group records, including this draft's changes.
     #[doc(hidden)]
     pub fn group_records(&self, mirror: &Arc<str>) -> GroupRecords {
         self.group_range(mirror, GroupKey::Inherited { topic: "".into() }, |_| true)
@@ -104,9 +111,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Writes or removes records about groups. `inherited` are the topics with inherited commits
-    /// that the caller has seen. Returns false and writes nothing if these topics have changed
-    /// since, or if the mirror is being deleted.
+    /// Writes or removes group records. `inherited` lists the topics with inherited offsets as the
+    /// caller saw them. Returns false and writes nothing if that list has changed since, or if the
+    /// mirror is being deleted.
     #[doc(hidden)]
     pub fn write_groups(
         &mut self,
@@ -125,8 +132,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Records that the copy of a topic starts at `ends`, and that all commits at the destination
-    /// date from before the copy.
+    /// Records that the copy of a topic starts at `ends`, and that all offsets committed on the
+    /// destination so far are inherited.
     #[doc(hidden)]
     pub fn inherit_commits(
         &mut self,
@@ -144,9 +151,9 @@ impl Draft<'_> {
         let fits =
             |key: &GroupKey| matches!(key, GroupKey::Commits { topic: name, .. } if name == topic);
         for (key, value) in self.group_range(mirror, first, fits) {
-            // All commits count as inherited from here on, so the record of a group's own commits
-            // can go. A group that must still go back keeps its record: an earlier limit can be
-            // lower than the new end.
+            // All committed offsets now count as inherited, so a group's own record is no longer
+            // needed. A group that still has to be rewound keeps its record, because its earlier
+            // limit can be lower than the new end.
             let kept = match value {
                 GroupValue::Commits(mut own) if !own.limits.is_empty() => {
                     keep_lower(&mut own.limits, ends);
@@ -165,8 +172,8 @@ impl Draft<'_> {
         self.put_group(mirror, GroupKey::Inherited { topic }, Some(value));
     }
 
-    /// Records where each group goes on, before its commits are deleted with the topic. Both
-    /// clusters have the same records below `ends`.
+    /// Records where each group should resume, before its offsets are deleted along with the topic.
+    /// Both clusters have the same records below `ends`.
     #[doc(hidden)]
     pub fn keep_commits(
         &mut self,
@@ -175,7 +182,8 @@ impl Draft<'_> {
         ends: &OffsetsByPartition,
         positions: &BTreeMap<Arc<str>, OffsetsByPartition>,
     ) {
-        // A consumer that runs through the deletion brings its old position into the new topic.
+        // A consumer that keeps running during the deletion commits its old position to the new
+        // topic.
         self.inherit_commits(mirror, topic, ends);
 
         for (group, goals) in positions {
@@ -206,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_makes_all_commits_of_its_topic_inherited_and_keeps_the_lowest_limits() {
+    fn a_truncation_marks_all_offsets_as_inherited_and_keeps_the_lowest_rewind_limit() {
         let [mirror, cut, other, idle, busy]: [Arc<str>; 5] =
             ["m", "cut", "other", "idle", "busy"].map(Arc::from);
         let commits = |offset| {
@@ -233,7 +241,7 @@ mod tests {
         assert_eq!(*limits, OffsetsByPartition::from([(0, 50), (1, 9)]));
         let records = change(&mut shard, |draft| {
             draft.inherit_commits(&mirror, &cut, &OffsetsByPartition::from([(0, 90), (1, 5)]));
-            // This caller has read the records before the cut.
+            // This caller read the records before the truncation.
             assert!(!draft.write_groups(&mirror, &none, changes));
             draft.group_records(&mirror)
         });

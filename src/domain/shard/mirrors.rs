@@ -1,4 +1,6 @@
-//! Records mirrors, and removes the records of deleted mirrors.
+//! Creates and deletes a mirror's own record in the state topic. A deletion removes all records of
+//! the mirror, but leaves one for each stopped topic: clients now write to those, so a later mirror
+//! must not overwrite them. A *turn* is one period of mirroring a topic in one direction.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +55,8 @@ impl Draft<'_> {
     pub fn delete_mirror(&mut self, mirror: &Arc<str>, dry_run: bool) -> Result<(), Refusal> {
         let mut record = self.mirror(mirror).cloned().ok_or(Refusal::UnknownMirror)?;
         for key in self.keys_of(mirror) {
-            // The record has the values to set back, so it must stay until the stop is complete.
+            // The record has the config values to restore, so it must stay until the stop is
+            // complete.
             if let StateKey::Topic { topic, .. } = key
                 && self
                     .topic(mirror, &topic)
@@ -73,8 +76,8 @@ impl Draft<'_> {
     /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its
     /// stopped topics, which belong to clients, with the history of their partitions.
     ///
-    /// No record is needed to set a topic back: [`Draft::delete_mirror`] has refused a mirror with
-    /// an unfinished topic.
+    /// No record is needed to restore a topic's configs: [`Draft::delete_mirror`] rejects a mirror
+    /// with an unfinished topic.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.leave_finished_to_clients(mirror);
         self.remove_notes(|key| key.mirror == *mirror && !key.kind.outlives_mirror());
@@ -99,8 +102,8 @@ impl Draft<'_> {
         }
     }
 
-    /// A finished topic has only its note, which goes with the mirror. An unknown topic id protects
-    /// each topic of that name from the repair of a later mirror.
+    /// A finished topic has only its note, which is deleted with the mirror. Recording it with an
+    /// unknown topic id protects any topic of that name from a repair by a later mirror.
     fn leave_finished_to_clients(&mut self, mirror: &Arc<str>) {
         for (key, note) in &self.shard.notes {
             if key.mirror == *mirror && note.finished_on() == Some(&Side::Destination) {
@@ -169,8 +172,8 @@ impl Draft<'_> {
     }
 }
 
-/// The newest turn of each partition and source topic. Older turns can go, because only the newest
-/// turn says which records both logs have.
+/// The newest turn of each partition and source topic. Older turns can be dropped, because only the
+/// newest says which records both logs have.
 fn newest_turns<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
     let mut sorted: Vec<_> = histories.copied().collect();
     sorted.sort_by_key(|(index, history)| {

@@ -1,6 +1,7 @@
-//! One state partition: its values, and the new records of a request. Must not wait, append or
-//! answer: the caller appends the records of a [`Draft`], applies them when they are in the log,
-//! and only then answers.
+//! A `Shard` is the in-memory content of one partition of the state topic, `__mirror_state`. A
+//! request never changes it directly, but adds records to a [`Draft`]. The caller appends those,
+//! applies them to the shard once they are in the log, and only then responds. Each submodule adds
+//! the `Draft` methods for one kind of request.
 
 mod acknowledgements;
 mod acls;
@@ -194,7 +195,7 @@ impl Shard {
         self.values.is_empty()
     }
 
-    /// The current values of keys that have an older record behind them in the log.
+    /// The current values of the keys whose last record in the log has an older state epoch.
     pub fn overtaken(&self) -> Vec<StateRecord> {
         let current = |key: &StateKey| {
             self.get(key).map(|value| StateRecord {
@@ -211,9 +212,9 @@ impl Shard {
         self.get(&StateKey::Coordinator).is_some()
     }
 
-    /// The records to write into this log if the log behind `remembered` was lost. There are none
-    /// if a coordinator has taken this log over, because then the log is right. Values keep their
-    /// state epochs, and newer values in the log stay.
+    /// The records to write into this log if the log from which `remembered` was read is lost.
+    /// There are none if a coordinator has taken this log over, because then the log is
+    /// authoritative. Values keep their state epochs, and newer values in the log stay.
     pub fn restored_from(&self, remembered: &Self) -> Vec<StateRecord> {
         if self.is_taken_over() {
             return Vec::new();

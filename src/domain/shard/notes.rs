@@ -1,4 +1,6 @@
-//! Records notes. Must not decide when a note is written.
+//! Reads, writes and removes *notes*: small records in the state topic with one fact about a mirror
+//! or topic, such as a warning or an approval. Older versions ignore them. `Draft` holds the
+//! pending changes to a state topic partition, and `Shard` its current content.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,8 +69,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Records the beginning of a mirror, unless it has one for this `start`. Replaces the
-    /// beginning of another value.
+    /// Records the source's end offsets at the first start of a mirror, unless they are already
+    /// recorded for this value of `start`. Replaces those recorded for another value.
     #[doc(hidden)]
     pub fn note_beginning(&mut self, mirror: &Arc<str>, start: Start, beginning: Beginning) {
         let began = NoteKind::Began.of_mirror(mirror);
@@ -126,12 +128,13 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the notes that a stop or a start of the topic outdates. `desired` is the new state.
+    /// Removes the notes that a stop or a start of the topic makes obsolete. `desired` is the new
+    /// state.
     ///
-    /// A stop ends the turn. A permission to repair, or an operator's choice of a side, must not
-    /// hold for the next turn, before which clients may write. A start begins another copy, so the
-    /// progress and the size of the last one, its stop and its acknowledgement say nothing about
-    /// it.
+    /// After a stop, clients may write to the topic. So an approval to repair, or an operator's
+    /// choice of a side, must not carry over to the next time it is mirrored. A start begins a new
+    /// copy, to which the progress, size, stop and acknowledgement of the previous one do not
+    /// apply.
     pub(super) fn outdate_notes(
         &mut self,
         mirror: &Arc<str>,

@@ -1,4 +1,9 @@
-//! Changes the state of a partition. Must not know the caller.
+//! Writes the state of a mirrored partition, such as MIRRORING or FAILED, to the state topic. A
+//! write is checked against the allowed transitions and, as a compare-and-set, against the record's
+//! version (its *state epoch*).
+//!
+//! The *fill stage* says whether the log may still hold placeholder records (*fillers*) that
+//! consumers can see. *Adopted* records were in the destination before the mirror started.
 
 use std::sync::Arc;
 
@@ -17,7 +22,7 @@ use crate::types::LeaderEpoch;
 pub struct PartitionWrite {
     /// The new state.
     pub state: Option<PartitionState>,
-    /// Refuse the write if the state epoch is different.
+    /// Reject the write if the state epoch is different.
     pub expected_state_epoch: Option<i32>,
     /// The reason of FAILED.
     pub error_message: Option<Arc<str>>,
@@ -31,23 +36,24 @@ pub struct PartitionWrite {
     pub adopted_below: Option<i64>,
     /// The generation of our producer id.
     pub producer_generation: Option<i32>,
-    /// All losses of the copy.
+    /// All known data loss of the copy.
     pub doubts: Option<DataLoss>,
-    /// The turn of the partition.
+    /// The history of the current period of mirroring.
     pub history: Option<History>,
     /// The stage of a fill.
     pub fill_stage: Option<FillStage>,
 }
 
 impl PartitionWrite {
-    /// Merges this write with an earlier one that was not sent. Keeps the doubts and the fill stage
-    /// of the earlier write, because a new state does not cancel them. If this write has only
-    /// doubts or a stage, keeps all of the earlier write.
+    /// Merges this write with an earlier one that was not sent. Keeps the data loss and the fill
+    /// stage of the earlier write, because a new state does not cancel them. If this write has only
+    /// data loss or a stage, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
         let doubts = self.doubts.or(earlier.doubts);
         let fill_stage = self.fill_stage.or(earlier.fill_stage);
 
-        // A stage comes with the turn, and with the offset from which the fillers can be.
+        // A stage is written together with the history, and with the first offset that can hold
+        // fillers.
         let (history, adopted_below) = match (self.fill_stage, earlier.fill_stage) {
             (Some(_), _) => (self.history, self.adopted_below),
             (None, Some(_)) => (None, earlier.adopted_below),
@@ -228,12 +234,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_awaits_the_cleaner_is_neither_mirroring_nor_stopped() {
+    fn a_partition_waiting_for_the_log_cleaner_cannot_become_mirroring_or_stopped() {
         use FillStage::{Cleaning, Closing, Filling, Prefix};
         use PartitionState::{Failed, LogTruncation, Mirroring, Stopped, Stopping};
         let none = FillStage::None;
         // The state and the stage before, those of the write, and the stage after it unless it is
-        // refused.
+        // rejected.
         for (state, fill_stage, to, written, wanted) in [
             (LogTruncation, Filling, Some(Mirroring), None, None),
             (Stopping, Cleaning, Some(Stopped), None, None),
@@ -261,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stage_and_a_state_do_not_replace_each_other() {
+    fn merging_writes_keeps_both_the_fill_stage_and_the_state() {
         let history = |id| Some(History::unknown((TopicId([id; 16]), TopicId([9; 16]))));
         let stage = PartitionWrite {
             adopted_below: Some(5),

@@ -1,5 +1,7 @@
-//! Records the permits of repairs, and the facts about a log that must be noted once after its
-//! cluster has changed its role. Must not decide whether a repair may run.
+//! Stores repair permits in the state topic. A repair removes the records that exist only on the
+//! standby, and a *permit* approves that up to given end offsets. It comes from an operator, or
+//! from a failover when the old cluster returns. This file also records offsets that expired before
+//! they were saved. The caller decides whether a repair may run.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,8 +20,9 @@ impl Draft<'_> {
             .permit()
     }
 
-    /// Gives the permit of a failover for these `log_ends`, at most once in the `turn` that follows
-    /// this failover. So a producer that writes later cannot get its records covered.
+    /// Grants the permit of a failover for these `log_ends`, at most once in the `turn` (period of
+    /// mirroring) that follows the failover. So records that a producer writes later are never
+    /// covered.
     #[doc(hidden)]
     pub fn note_return(
         &mut self,
@@ -36,7 +39,7 @@ impl Draft<'_> {
             return;
         }
 
-        // Version 0.4.0 can have made the repair of this failover before an upgrade.
+        // Version 0.4.0 may have repaired this failover before an upgrade.
         let is_repaired = has_note(NoteKind::Repaired);
         let has_permit = self
             .permit(mirror, topic)
@@ -52,8 +55,8 @@ impl Draft<'_> {
         self.set_note(mirror, topic, Note::Returned);
     }
 
-    /// Lifts the [restraints](crate::failback::restraint) of a repair. A permit that the same
-    /// command has given keeps its log ends.
+    /// Lifts the [guards](crate::failback::restraint) of a repair. A permit granted by the same
+    /// command keeps its log ends.
     #[doc(hidden)]
     pub fn allow_repair(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_gives_one_permit_for_the_first_ends_of_its_turn() {
+    fn a_failover_permits_one_repair_up_to_the_end_offsets_first_seen() {
         let mirror = Arc::from("m");
         let topic = Arc::from("t");
         let shard = Shard::default();
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_ends_a_permit() {
+    fn stopping_a_topic_revokes_its_repair_permit() {
         let mirror = Arc::from("m");
         let topic = Arc::from("t");
         let shard = Shard::default();

@@ -1,5 +1,9 @@
-//! Records the commands that send the clients of a pair to this cluster. Must not compare them with
-//! the commands of the other site: `failback::direction` does.
+//! Records a *promotion* in the state topic: a switch or failover that makes this cluster active
+//! for topics of a pair of mirrors. It stops the topics, and stores the command from which both
+//! sites derive the mirroring direction (`failback::direction`).
+//!
+//! A *turn* is one period of mirroring a topic in one direction, and a *claim* announces that a
+//! mirror is about to start one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +22,7 @@ pub struct Command {
     pub cause: PromotionCause,
     /// Milliseconds since 1970.
     pub now_ms: i64,
-    /// New topics belong to this cluster from now on.
+    /// The command is for all topics, so new topics are also active on this cluster from now on.
     pub is_for_all: bool,
     /// Both sites as the process knows them. The draft replaces the records of this site by the
     /// current ones.
@@ -30,7 +34,8 @@ pub struct Command {
 }
 
 impl Draft<'_> {
-    /// Replaces the records of this site in a snapshot, which come from a read model that can lag.
+    /// Replaces this site's records in a snapshot with current ones, because the snapshot comes
+    /// from a read model that can lag.
     #[doc(hidden)]
     pub fn renew_snapshot(&self, mirror: &Arc<str>, snapshot: &mut Snapshot) {
         snapshot.destination_commands = self.commands(&Scope::NewTopics.of(mirror));
@@ -122,7 +127,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Writes the record of a command, and gives the stopped topic the turn of that record.
+    /// Writes the command record, and sets the stopped topic's turn to that of the record.
     fn record_promotion(
         &mut self,
         mirror: &Arc<str>,
@@ -137,7 +142,8 @@ impl Draft<'_> {
             return;
         }
 
-        // The command outbids a stop of version 0.3.0 with a turn in which nothing was copied.
+        // The command overrides a stop made by version 0.3.0, using a turn in which nothing was
+        // copied.
         if self.topic(mirror, topic).is_none() {
             let stopped = TopicValue {
                 desired: DesiredState::Stopped,
@@ -168,8 +174,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Stops the copies that somebody has released by hand, and records a conflict for each.
-    /// Returns the topics that it has stopped.
+    /// Stops the copies that someone has made writable manually, and records a conflict for each.
+    /// Returns the topics that it stopped.
     #[doc(hidden)]
     pub fn release_topics(
         &mut self,
@@ -177,7 +183,8 @@ impl Draft<'_> {
         mut topics: Vec<Arc<str>>,
         command: &Command,
     ) -> Vec<Arc<str>> {
-        // A stop since the configs were read may itself have removed them.
+        // If the topic was stopped since its configs were read, the stop itself may have removed
+        // the overrides.
         topics.retain(|topic| {
             let commands = self.commands(&Scope::Topic(Arc::clone(topic)).of(mirror));
             let recorded = commands.zip(self.topic(mirror, topic));

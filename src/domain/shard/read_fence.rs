@@ -1,4 +1,6 @@
-//! Records the read fences of a standby. Must not create ACLs.
+//! Records read fences in the state topic. A *read fence* is a set of ACLs that deny Read on a
+//! standby topic, for clusters that share one client address. The principals are recorded first, so
+//! that a switch or failover can remove all ACLs. The caller creates them.
 
 use std::sync::Arc;
 

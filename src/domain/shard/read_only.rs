@@ -1,4 +1,6 @@
-//! Records topics whose ACL against other writers is ours. Must not create ACLs.
+//! With `read_only = "acl"`, truemirror denies Write on a mirrored topic with an ACL. This file
+//! records in the state topic which of these ACLs are truemirror's own, so that a switch or
+//! failover removes exactly those. The caller creates and deletes the ACLs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,8 +9,8 @@ use super::Draft;
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
-    /// Records the ACLs of these topics as ours, before their creation. Returns the topics with a
-    /// record. Leaves out topics that an operator has stopped in the meantime.
+    /// Records the ACLs of these topics as ours, before they are created. Returns the topics that
+    /// were recorded. Skips topics that an operator has stopped in the meantime.
     pub fn own_denials(
         &mut self,
         mirror: &Arc<str>,
@@ -26,7 +28,7 @@ impl Draft<'_> {
     }
 
     /// Records that these topics have no ACL of ours. The caller has removed the ACLs first, so
-    /// none stays behind without a record.
+    /// none is left without a record.
     pub fn forget_denials(
         &mut self,
         mirror: &Arc<str>,
@@ -44,7 +46,7 @@ mod tests {
     use crate::shard::{Refusal, Shard, TopicChange};
 
     #[test]
-    fn a_rule_is_ours_until_it_is_forgotten_whatever_else_is_remembered() {
+    fn a_deny_write_acl_stays_recorded_through_other_updates_until_it_is_removed() {
         let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
         let shard = Shard::default();
         let mut draft = Draft::new(&shard);
@@ -59,7 +61,7 @@ mod tests {
         assert_eq!(own(&mut draft), ours);
         assert_eq!(own(&mut draft), ours);
         assert_eq!(draft.topic(&mirror, &topic).unwrap().state_epoch, 2);
-        // A hold that was under way, and the configs that are restored.
+        // Neither applying overrides concurrently nor restoring the configs clears the flag.
         draft.remember_topic(&mirror, &topic, held);
         assert!(draft.topic(&mirror, &topic).unwrap().write_denied);
         let stop = TopicChange::Stop;
@@ -83,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_topic_whose_rule_is_ours_gets_no_new_one() {
+    fn a_stopped_topic_gets_no_new_deny_write_acl() {
         let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
         let shard = Shard::default();
         let mut draft = Draft::new(&shard);

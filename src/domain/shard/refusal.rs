@@ -1,4 +1,6 @@
-//! The reasons to refuse a request.
+//! The errors with which the coordinator of the state topic rejects a request, such as a partition
+//! state change or an operator's start, stop, pause or resume. The messages are shown to the
+//! operator.
 
 use std::sync::Arc;
 
@@ -6,7 +8,7 @@ use thiserror::Error;
 
 use crate::state_topic::state::PartitionState;
 
-/// Why a request was refused.
+/// Why a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// Another request changed the state first.
@@ -61,7 +63,7 @@ pub enum Refusal {
          overrides or the ACL that denies Write; stop all topics of the mirror first"
     )]
     NotEmpty(Arc<str>),
-    /// The refusal of another process that coordinates the state.
+    /// A rejection from another process that coordinates the state.
     #[error("{0}")]
     Elsewhere(Arc<str>),
 }

@@ -1,4 +1,6 @@
-//! Records the watch on the source of a stopped topic. Must not decide what the watch finds.
+//! After a switch or failover, truemirror *watches* the old source for *late writes*: records from
+//! producers that have not moved. This file stores the results in the topic's record in the state
+//! topic, and lets an operator dismiss them.
 
 use std::sync::Arc;
 

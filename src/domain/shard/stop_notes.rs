@@ -1,5 +1,6 @@
-//! Records the note about an operator's stop, from its beginning to the acknowledgement of its
-//! shortfall. Must not stop a topic, nor judge a result.
+//! Maintains the *stop note* of a topic, the record in the state topic that describes a switch or
+//! failover. It is written when an operator stops the topic, and later gets the result, including
+//! any records that were not mirrored. Acknowledging those missing records removes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,9 +27,9 @@ impl Draft<'_> {
         self.note(&NoteKind::Stop.of(mirror, topic))?.stop()
     }
 
-    /// Stops topics for an operator, and gives a note to each topic whose clients leave the source
-    /// by this stop. A repeated stop keeps the note of the first, unless clients of a pair may have
-    /// used the other cluster since then, as in a conflict.
+    /// Stops topics for an operator, and writes a note for each topic whose clients this stop moves
+    /// off the source. A repeated stop keeps the first note, unless clients of a pair may have used
+    /// the other cluster since then, as in a conflict.
     #[doc(hidden)]
     pub fn stop_noted_topics(
         &mut self,
@@ -49,7 +50,7 @@ impl Draft<'_> {
         let outcomes = self.stop_topics(mirror, topics, options, command);
 
         for ((topic, _), outcome) in topics.iter().zip(&outcomes) {
-            // A topic that only the stop has recorded is copied during the stop.
+            // A topic that was first recorded by this stop is copied during the stop.
             let is_added = self.stop_note(mirror, topic).is_none()
                 && self
                     .topic(mirror, topic)
@@ -64,8 +65,8 @@ impl Draft<'_> {
                 continue;
             }
 
-            // The clients may have been away since an earlier stop, while retention went on here.
-            // So the log starts are noted again.
+            // Clients may have used the other cluster since an earlier stop, while retention
+            // continued here. So the log start offsets are recorded again.
             self.remove_note(NoteKind::ActiveFrom.of(mirror, topic));
             if ends_copy || is_promoted {
                 let note = StopNote {
@@ -80,8 +81,8 @@ impl Draft<'_> {
         outcomes
     }
 
-    /// True if the source was dead at the stop of this topic, and has been seen since or is no
-    /// longer watched. It may then have taken over without this site's knowledge.
+    /// True if the source was down when this topic was stopped, and has been seen since or is no
+    /// longer watched. It may then have become active without this site's knowledge.
     fn has_source_returned(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let was_dead = self
             .stop_note(mirror, topic)
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_stop_that_ends_a_copy_writes_its_note() {
+    fn only_the_first_stop_of_a_mirrored_topic_writes_a_stop_note() {
         let first = StopFacts {
             source_has_answered: true,
             ..StopFacts::default()

@@ -1,5 +1,6 @@
-//! Records a stop that first copies new partitions of the source, and the end of this wait. Must
-//! not decide how long the stop waits.
+//! Records in the state topic that a topic is to be *stopped*: mirroring ends and the destination
+//! becomes writable. If the source has a new topic or new partitions (an `Addition`), the stop
+//! first waits for them to be copied. The caller decides how long.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use super::{Draft, Refusal, TopicChange};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Raise, TopicValue};
 
-/// The parts of a stop request that hold for each of its topics.
+/// The options of a stop request that apply to each of its topics.
 #[derive(Clone, Copy, Debug)]
 pub struct StopOptions {
     /// The offset of the state topic at which the sender has checked the request.
@@ -92,7 +93,8 @@ impl Draft<'_> {
         is_left_to_clients
     }
 
-    /// True if the mirror has a stopped topic whose name `fits`, in the log or in this draft.
+    /// True if the mirror has a stopped topic whose name matches `fits`, in the log or in this
+    /// draft.
     #[doc(hidden)]
     pub fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
         self.topic_names(mirror).any(|name| {
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_keeps_its_stop_only_if_it_was_copied() {
+    fn a_topic_added_by_a_stop_stays_recorded_only_if_it_was_copied() {
         let shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_left_to_its_clients_is_found_until_its_start() {
+    fn a_topic_recorded_as_stopped_is_found_until_it_is_started() {
         let mut shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");
@@ -173,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_topic_gets_no_partitions_and_a_start_ends_the_wait() {
+    fn a_stop_does_not_wait_for_new_partitions_after_a_start_or_a_pause() {
         let shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");

@@ -1,4 +1,6 @@
-//! Records a switch: its start, its steps, and its stop. Must not decide when a step is complete.
+//! Records a switch, the planned move of topics to the standby, in the state topic: its start, each
+//! step, and the point at which its topics stop mirroring. Each step is a compare-and-set, so a
+//! switch cannot both complete and be aborted. The caller decides when a step is complete.
 
 use std::sync::Arc;
 
@@ -47,8 +49,8 @@ pub enum SwitchRefusal {
 }
 
 impl Draft<'_> {
-    /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror
-    /// runs one switch at a time.
+    /// Begins a switch of the topics that `is_meant` selects, or finds the running switch that has
+    /// them. A mirror runs one switch at a time.
     #[doc(hidden)]
     pub fn begin_switch(
         &mut self,
@@ -175,7 +177,7 @@ impl Draft<'_> {
             return false;
         }
 
-        // Only a topic without a record is refused. It has nothing to stop.
+        // Only a topic without a record is rejected, and it has nothing to stop.
         let outcomes = self.stop_topics(mirror, &topics, options, command);
         for ((topic, _), outcome) in topics.iter().zip(outcomes) {
             if outcome.is_ok() {
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_request_follows_a_running_switch_and_another_is_refused() {
+    fn the_same_request_joins_a_running_switch_and_a_different_one_is_rejected() {
         let (shard, m, _) = switching();
         let mut draft = Draft::new(&shard);
         let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false);
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_is_stopped_or_given_up_and_never_both() {
+    fn a_switch_either_stops_its_topics_or_is_aborted_but_never_both() {
         let (shard, m, value) = switching();
         let giving_up = SwitchValue {
             step: SwitchStep::GivingUp,

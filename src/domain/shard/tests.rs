@@ -1,4 +1,5 @@
-//! Requests in any order, and a log that is read anew.
+//! Tests of `Shard` and `Draft`, the content of a state topic partition and its pending changes.
+//! Requests must produce the right records, and rereading the log must reproduce the same state.
 
 #![cfg(test)]
 
@@ -65,7 +66,7 @@ fn a_later_write_replaces_the_state_and_keeps_the_data_loss() {
 }
 
 #[test]
-fn attempts_count_up_and_are_cleared_where_the_kip_says() {
+fn retry_attempts_are_counted_and_reset_as_kip_1279_specifies() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     // (write, state, previous state, attempt)
@@ -130,7 +131,7 @@ fn a_write_without_a_change_adds_no_record() {
 }
 
 #[test]
-fn a_write_based_on_an_old_state_and_one_that_the_table_forbids_are_refused() {
+fn a_stale_state_epoch_and_a_forbidden_transition_are_rejected() {
     let shard = Shard::default();
     let mut draft = Draft::new(&shard);
     draft.write_partition(&key(0), &to(LogTruncation)).unwrap();
@@ -156,7 +157,7 @@ fn a_write_based_on_an_old_state_and_one_that_the_table_forbids_are_refused() {
 }
 
 #[test]
-fn requests_of_operators_follow_the_table() {
+fn start_pause_resume_and_stop_follow_the_allowed_transitions() {
     use DesiredState as D;
     use TopicChange::{Pause, Resume, Start, Stop};
     let table = [
@@ -212,7 +213,7 @@ fn requests_of_operators_follow_the_table() {
 }
 
 #[test]
-fn a_divergence_belongs_to_its_reason_and_resets_the_adopted_offset() {
+fn a_divergence_is_stored_with_its_error_and_a_restart_clears_the_adopted_offset() {
     let divergence = Some(Divergence {
         destination_topic_id: TopicId([1; 16]),
         offset: 7,
@@ -248,7 +249,7 @@ fn a_divergence_belongs_to_its_reason_and_resets_the_adopted_offset() {
 }
 
 #[test]
-fn restored_configs_are_renewed_only_while_the_topic_is_held() {
+fn the_configs_to_restore_are_updated_only_while_the_topic_is_mirroring() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let old = vec![("a".into(), Some("1".into()))];
     let new = vec![("a".into(), None)];
@@ -307,7 +308,7 @@ fn a_topic_that_is_forgotten_is_not_part_of_the_mirror() {
 }
 
 #[test]
-fn a_topic_is_marked_only_while_it_is_to_be_mirrored_and_keeps_the_mark() {
+fn a_topic_is_marked_for_recreation_only_while_mirroring_and_keeps_the_mark() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let source = TopicId([9; 16]);
     let old = TopicId([1; 16]);
@@ -317,7 +318,7 @@ fn a_topic_is_marked_only_while_it_is_to_be_mirrored_and_keeps_the_mark() {
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     assert_eq!(draft.topic(&mirror, &topic).unwrap().state_epoch, 1);
-    // A hold that was under way.
+    // Config overrides were being applied at the same time.
     let seen = TopicValue {
         source_topic_id: source,
         destination_topic_id: new,
@@ -341,7 +342,7 @@ fn a_topic_is_marked_only_while_it_is_to_be_mirrored_and_keeps_the_mark() {
 }
 
 #[test]
-fn an_older_record_behind_a_newer_one_is_written_over() {
+fn a_value_is_rewritten_if_a_stale_record_follows_it_in_the_log() {
     let mut shard = Shard::default();
     let record = |state_epoch| StateRecord {
         key: StateKey::Partition(key(0)),
@@ -365,7 +366,7 @@ fn an_older_record_behind_a_newer_one_is_written_over() {
 }
 
 #[test]
-fn a_log_without_a_coordinator_gets_the_missing_records_of_a_lost_log() {
+fn a_lost_state_log_is_restored_from_memory_unless_a_coordinator_took_over() {
     let partition = |index, state_epoch| StateRecord {
         key: StateKey::Partition(key(index)),
         value: Some(StateValue::Partition(PartitionValue {
@@ -395,7 +396,7 @@ fn a_log_without_a_coordinator_gets_the_missing_records_of_a_lost_log() {
         shard
     };
     let lost = [coordinator("a"), partition(0, 5), partition(1, 7), last(9)];
-    // (what stands in the new log, what is written into it)
+    // (the content of the new log, what is written to it)
     let table = [
         (vec![], vec![last(9), partition(0, 5), partition(1, 7)]),
         (
@@ -411,7 +412,7 @@ fn a_log_without_a_coordinator_gets_the_missing_records_of_a_lost_log() {
 }
 
 #[test]
-fn the_notes_of_a_repair_end_with_the_copy() {
+fn repair_notes_are_removed_when_someone_else_replaces_the_destination_topic() {
     let mirror: Arc<str> = "m".into();
     let topic: Arc<str> = "t".into();
     let with_copy = |byte| TopicValue {
@@ -439,7 +440,7 @@ fn the_notes_of_a_repair_end_with_the_copy() {
 }
 
 #[test]
-fn nothing_is_left_of_a_forgotten_mirror() {
+fn deleting_a_mirror_removes_all_of_its_records() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     let (mirror, other): (Arc<str>, Arc<str>) = ("m".into(), "other".into());
@@ -466,7 +467,7 @@ fn nothing_is_left_of_a_forgotten_mirror() {
 }
 
 #[test]
-fn nothing_is_started_of_a_mirror_that_is_being_deleted_or_was() {
+fn topics_of_a_deleted_mirror_cannot_be_started() {
     let shard = Shard::default();
     let mirror = "m".into();
     let topic = "t".into();
@@ -495,7 +496,7 @@ fn nothing_is_started_of_a_mirror_that_is_being_deleted_or_was() {
 }
 
 #[test]
-fn rules_belong_to_the_mirror_that_created_them_until_they_are_forgotten() {
+fn acls_belong_to_the_mirror_that_created_them_until_their_records_are_removed() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     let (mirror, other): (Arc<str>, Arc<str>) = ("m".into(), "other".into());
@@ -538,7 +539,7 @@ fn the_first_cluster_id_stays_unless_another_is_confirmed() {
         ("second", false, 1, "first"),
         ("second", true, 1, "second"),
         ("second", true, 1, "second"),
-        // Other settings are written down, and change nothing else.
+        // Changed settings are recorded, and affect nothing else.
         ("second", false, 2, "second"),
     ] {
         draft.remember_mirror(&mirror, &id.into(), confirmed, settings);
@@ -587,11 +588,11 @@ enum Fate {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Batches of requests, each appended at once, lost, or appended without a response, after both
-    /// of which the coordinator forgets and reloads: what it holds is always what replay gives, and
-    /// every success is in the log.
+    /// Each batch of requests is appended, lost, or appended without a response. In the last two
+    /// cases the coordinator reloads the log. Its state always equals a reread of the log, and
+    /// every successful request is in the log.
     #[test]
-    fn replay_of_the_log_is_the_state(
+    fn the_state_in_memory_always_equals_a_reread_of_the_log(
         batches in prop::collection::vec(
             (
                 prop::collection::vec(requests(), 1..5),
@@ -653,7 +654,7 @@ proptest! {
 }
 
 #[test]
-fn a_stopped_topic_is_still_known_when_its_mirror_is_forgotten() {
+fn a_stopped_topic_stays_recorded_after_its_mirror_is_deleted() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     let (mirror, stopped, mirrored): (Arc<str>, Arc<str>, Arc<str>) =
@@ -685,7 +686,7 @@ fn a_stopped_topic_is_still_known_when_its_mirror_is_forgotten() {
 }
 
 #[test]
-fn a_rescue_topic_is_named_until_the_next_recreation_begins() {
+fn the_rescue_topic_name_is_kept_until_the_next_repair_begins() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let source = TopicId([9; 16]);
     let old = TopicId([1; 16]);

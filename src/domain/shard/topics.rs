@@ -1,4 +1,9 @@
-//! Changes the desired state and the record of a topic. Must not change its partitions.
+//! Changes a mirrored topic's record in the state topic: its desired state (start, stop, pause,
+//! resume), its topic ids, the configs to restore when mirroring stops, and the progress of a
+//! repair. The methods extend `Draft`, the pending changes to a state topic partition.
+//!
+//! A topic is *held* while truemirror's config overrides apply to it. A *turn* is one period of
+//! mirroring it in one direction.
 
 use std::sync::Arc;
 
@@ -22,7 +27,7 @@ pub(super) fn topic_key(mirror: &Arc<str>, topic: &Arc<str>) -> StateKey {
 pub enum TopicChange {
     /// Mirror the topic, or mirror it again.
     Start,
-    /// Make the copy an ordinary topic.
+    /// End mirroring, and make the destination topic writable.
     Stop,
     /// Stop copying until a resume.
     Pause,
@@ -33,8 +38,8 @@ pub enum TopicChange {
 impl Draft<'_> {
     /// Changes the desired state of a topic. True if the state is new.
     ///
-    /// `seen_offset` is the end of the state partition when the request was checked. A later change
-    /// of the topic refuses the request.
+    /// `seen_offset` is the end of the state partition when the request was checked. If the topic
+    /// has changed since, the request is rejected.
     ///
     /// # Errors
     /// See [`Refusal`].
@@ -53,14 +58,14 @@ impl Draft<'_> {
 
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
-            // A start begins a new turn, so the number and the claim of the last turn end. A mirror
-            // with a pair numbers the new turn in `start_turn`.
+            // A start begins a new turn, so the number and the claim of the last turn are cleared.
+            // A mirror with a pair numbers the new turn in `start_turn`.
             if change == TopicChange::Start {
                 new.turn = 0;
                 new.claim = None;
             }
 
-            // These fields describe one stop, and do not hold for the next desired state.
+            // These fields describe one stop, and do not apply to the next desired state.
             new.leader_epochs.raise = Raise::Off;
             new.stop_adds = None;
             new.stopped_with_all = false;
@@ -171,7 +176,7 @@ impl Draft<'_> {
         self.put_topic(mirror, topic, new);
     }
 
-    /// Gives a topic to the mirror, unless the mirror has begun with the topic.
+    /// Adds a topic to the mirror, unless it already has a record.
     pub fn begin_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_none() {
             self.put_topic(mirror, topic, TopicValue::default());
@@ -180,7 +185,8 @@ impl Draft<'_> {
 
     /// Removes the record of a topic that the mirror has not changed: the topic belongs to another
     /// mirror, its creation has failed, or only a claim or a stop has recorded it. The caller must
-    /// know this, because the values that a stop would set back go with the record.
+    /// be sure of this, because the config values that a stop would restore are removed with the
+    /// record.
     pub fn forget_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_some() {
             self.put(topic_key(mirror, topic), None);
@@ -188,8 +194,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Records the values that `stop` sets back for held configs. Returns false and writes nothing
-    /// if the topic is stopping or stopped.
+    /// Records the values that `stop` restores for the overridden configs. Returns false and writes
+    /// nothing if the topic is stopping or stopped.
     pub fn renew_restored(
         &mut self,
         mirror: &Arc<str>,
@@ -275,8 +281,8 @@ impl Draft<'_> {
         });
     }
 
-    /// Records that the rescued records are cut from their topic. The next repair gets another
-    /// rescue topic.
+    /// Records that the rescued records have been truncated from their topic. The next repair gets
+    /// a new rescue topic.
     pub fn close_rescue(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| new.rescue_is_open = false);
     }

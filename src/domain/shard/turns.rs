@@ -1,5 +1,6 @@
-//! Records the claims and turns of a mirror that has a pair. Must not decide whose turn it is:
-//! `failback::planner` does.
+//! The two mirrors of a pair take *turns*: only one of them mirrors a topic at a time. Before it
+//! starts, a mirror *claims* the topic in the state topic, and then either confirms or withdraws
+//! the claim. This file writes those records. `failback::planner` decides whose turn it is.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic,
-    /// forgets it, no longer mirrors it, or is deleted.
+    /// Claims a topic, which stays stopped. Returns its record, or `None` if the topic is already
+    /// being mirrored, has ended or is no longer mirrored, or if the mirror is deleted.
     #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let is_active = self.mirror(mirror).is_some_and(|record| !record.deleting);
@@ -71,8 +72,8 @@ impl Draft<'_> {
         false
     }
 
-    /// Ends a claim that has not become a turn. The mirror has not touched the topic under the
-    /// claim, so a record that only the claim has made can go.
+    /// Withdraws a claim that has not become a turn. The mirror has not touched the topic under the
+    /// claim, so a record that only the claim created is removed.
     pub(super) fn withdraw_claim(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         match self.topic(mirror, topic).and_then(|record| record.claim) {
             Some(Claim::First) => self.forget_topic(mirror, topic),
@@ -93,8 +94,8 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Gives a first way back the ids that its pair has stopped, as each later turn has them. So
-    /// its record ends with these topics.
+    /// On the first failback, copies the topic ids from the record of the other mirror, as later
+    /// turns have them already. The record then ends when these topics do.
     #[doc(hidden)]
     pub fn continue_topics(&mut self, mirror: &Arc<str>, topic: &Arc<str>, theirs: &TopicValue) {
         self.update_topic(mirror, topic, |new| {
@@ -142,8 +143,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Like [`Draft::remember_topic`]. Refuses a hold that comes after the end of a turn: the pair
-    /// may have the topic by now.
+    /// Like [`Draft::remember_topic`], but rejects config overrides that arrive after the end of a
+    /// turn, because the other mirror may have the topic by now.
     #[doc(hidden)]
     pub fn remember_within_turn(
         &mut self,

@@ -1,5 +1,7 @@
-//! Records that topics are no longer mirrored, and that they are mirrored or active again.
-//! `topics::unmirrored` decides which topics these are.
+//! A topic becomes *unmirrored* if it is deleted or recreated on the source, or no longer selected.
+//! Its copy is kept for the time being. This file writes and removes the *notes* in the state topic
+//! that say so, and that describe the kept copy. `topics::unmirrored` decides which topics these
+//! are.
 
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::switch::SwitchStep;
 use crate::state_topic::unmirrored::{KeptCopy, Outlook, Unmirrored, UnmirroredCause};
 
-/// A new note for a topic, or the end of its note.
+/// A new note for a topic, or the removal of its note.
 #[derive(Clone, Debug)]
 pub struct UnmirroredChange {
     pub topic: Arc<str>,
@@ -56,7 +58,8 @@ impl Draft<'_> {
             return;
         }
 
-        // The copy's contents are unchanged, but an outlook or an approval belongs to one cause.
+        // The copy's contents are unchanged, but its expected fate and any approval applied only to
+        // the previous cause.
         let kept = self.kept_copy(mirror, &topic).cloned();
         if let Some(kept) = kept {
             let kept = KeptCopy {
@@ -93,7 +96,7 @@ impl Draft<'_> {
         is_current
     }
 
-    /// Ends the note of a topic that a failover makes active.
+    /// Removes the note of a topic that a failover makes active.
     pub(super) fn activate_unmirrored(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         match self.unmirrored(mirror, topic).map(|note| note.cause) {
             None | Some(UnmirroredCause::Finished) => return,

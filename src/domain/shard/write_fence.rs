@@ -1,4 +1,7 @@
-//! Records write fences in the records of their topics. Must not create ACLs.
+//! Tracks write fences, the ACLs that stop producers from writing to the standby, in the topics'
+//! records in the state topic. A switch creates a fence on its source, and the reverse mirror then
+//! adopts or replaces it. ACLs are recorded before they are created, so that the stop of a later
+//! switch or failover removes them all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,7 +118,7 @@ mod tests {
     use crate::topics::write_fence::is_taking_over;
 
     #[test]
-    fn a_topic_is_not_stopped_before_the_replaced_fence_is_lifted() {
+    fn a_topic_stays_stopping_until_the_acls_that_replaced_its_fence_are_removed() {
         let mut topic = TopicValue::default();
         let replace = || FenceChange::Replace(7, vec!["User:a".into(), EVERYBODY.into()]);
         assert!(replace().apply(&mut topic) && is_taking_over(&topic));

@@ -1,5 +1,6 @@
-//! The records that a source had when a mirror with `mirror.topics.start` began. A late start may
-//! leave out only these. Must not look up offsets.
+//! With `mirror.topics.start`, a mirror skips the existing records of its topics. This file holds
+//! the source's end offsets from when the mirror first started. Only records below them may be
+//! skipped, so topics and partitions created later are mirrored in full.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,22 +9,22 @@ use crate::state_topic::group_records::OffsetsByPartition;
 use crate::state_topic::short_id::ShortId;
 use crate::types::TopicId;
 
-/// Where the logs of one topic ended at the beginning.
+/// The end offsets of one topic when the mirror first started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OldEnds {
     pub original: ShortId,
     pub ends: OffsetsByPartition,
 }
 
-/// The topics that the mirror selected at its beginning.
+/// The topics that the mirror selected when it first started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Beginning {
     pub topics: BTreeMap<Arc<str>, OldEnds>,
 }
 
 impl Beginning {
-    /// Lowers the present `ends` of the topic with the id `original` to its ends at the beginning.
-    /// A later topic, a topic that was created again, and a later partition get 0.
+    /// Lowers the current `ends` of the topic with the id `original` to those from the mirror's
+    /// first start. A newer topic, a recreated topic and a newer partition get 0.
     pub fn limit(&self, topic: &str, original: TopicId, ends: &mut OffsetsByPartition) {
         let noted = self.topics.get(topic);
         let noted = noted.filter(|noted| noted.original == ShortId::from(original));
@@ -41,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_records_from_before_the_beginning_may_be_left_out() {
+    fn only_records_from_before_the_mirrors_first_start_may_be_skipped() {
         let [unknown, original, other] = [0, 1, 2].map(|byte| TopicId([byte; 16]));
         let old_ends = OldEnds {
             original: original.into(),

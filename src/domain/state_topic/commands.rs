@@ -1,5 +1,7 @@
-//! The record of a site of a pair about the commands that move clients. Must not compare the
-//! records of both sites: `failback::direction` does.
+//! The state topic record in which each site of a pair of mirrors stores its last switch or
+//! failover command, and the last one it accepted from the other site. `failback::direction`
+//! compares both records to find the active cluster. A *turn* is one period of mirroring a topic in
+//! one direction.
 //!
 //! A failover must work without the other cluster. So each site writes only its own record, and no
 //! common counter orders the commands.
@@ -43,14 +45,14 @@ pub struct Commands {
     /// The turn that this record belongs to. Version 0.3.0 begins turns without this record, and so
     /// outdates it.
     pub turn: i32,
-    /// The topic at this cluster; all zero for new topics, and if it is not known.
+    /// The id of the topic on this cluster; all zero for new topics, or if it is unknown.
     pub topic_id: TopicId,
-    /// The command by which clients use this cluster. `None` while this cluster is the standby.
+    /// The command that made this cluster active. `None` while it is the standby.
     pub own: Option<Promotion>,
     /// The [time](Promotion::time_ms) of the other site's accepted command.
     pub seen_ms: Option<i64>,
-    /// The copy has had its held configs in this turn. So their loss can be a [release by
-    /// hand](crate::failback::release).
+    /// The config overrides were applied to the copy in this turn. So if they disappear, that can
+    /// be a [manual release](crate::failback::release).
     pub was_held: bool,
     /// Somebody has made the copy writable without truemirror. No later command at this site
     /// chooses a side.
@@ -60,9 +62,10 @@ pub struct Commands {
 }
 
 impl Commands {
-    /// The rank of the last choice of a cluster that this site knows. A command, or the `start`
-    /// that ends a conflict, outranks all that its site knows. It is also at least its time in
-    /// milliseconds, which orders it after commands that a split or a lost state topic hides.
+    /// Orders the choices of the active cluster. A command, or the `start` that ends a conflict,
+    /// gets a higher generation than any that its site knows. The generation is also at least the
+    /// command's time in milliseconds, which orders it after commands hidden by a network partition
+    /// or a lost state topic.
     pub fn generation(&self) -> i64 {
         let seen_ms = self.seen_ms.unwrap_or(0);
         let by_times = match self.own {
@@ -80,8 +83,8 @@ impl Commands {
         }
     }
 
-    /// True if the mirror with this `record` still copies in the turn in which it has set the held
-    /// configs.
+    /// True if the mirror with this `record` is still in the turn in which it applied the config
+    /// overrides.
     pub fn holds(&self, record: &TopicValue) -> bool {
         self.was_held && self.turn == record.turn && record.desired != DesiredState::Stopped
     }
@@ -110,9 +113,9 @@ pub enum PromotionCause {
     Switch,
     /// `failover`, `stop` or `promote`.
     Failover,
-    /// A failover of a topic that a switch or a release had made writable already. It has moved no
-    /// client, so it gives no [permit](super::permit::Permit).
+    /// A failover of a topic that a switch or a manual release had already made writable. It moved
+    /// no client, so it grants no [permit](super::permit::Permit).
     NeedlessFailover,
-    /// truemirror has found a copy that was released by hand.
+    /// truemirror has found a copy that was made writable manually.
     Release,
 }

@@ -1,4 +1,5 @@
-//! A config of a moved topic that does not have the source's value. Must not compare configs.
+//! A topic config that does not have the source's value after a switch or failover, for example
+//! because the broker rejected it. Mismatches are stored in the state topic, and shown as warnings.
 
 use std::collections::BTreeMap;
 use std::fmt;

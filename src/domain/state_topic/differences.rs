@@ -1,5 +1,6 @@
-//! The differences between both clusters that the coordinator of a mirror has noted. Both sites read
-//! them, also when the source is unreachable. Must not find a difference: `comparison` does.
+//! The differences between source and destination, such as a lagging log or a missing consumer
+//! offset, that a mirror periodically records in the state topic. Both sites can then report them
+//! even if the source is unreachable. `comparison` finds them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ pub enum DifferenceKind {
     LogBehind,
     LogAhead,
     ReplicasOutOfSync,
-    /// A group cannot get its offsets, because it has members on the destination.
+    /// A group's offsets cannot be synced, because it has members on the destination.
     GroupOnStandby,
     /// A group has members on both clusters for the same topic.
     GroupOnBoth,
@@ -33,7 +34,7 @@ pub enum DifferenceKind {
     FinalConfigs,
     /// A synced group also reads a topic that is not mirrored. The subject's name is that topic.
     UnmirroredInput,
-    /// truemirror cannot prepare a topic, and keeps trying. The subject's name is that topic, and
+    /// truemirror cannot prepare a topic, and keeps retrying. The subject's name is that topic, and
     /// the detail is the reason in its stored form.
     TopicFailed,
     /// The destination does not accept the source's `max.message.bytes`.
@@ -42,7 +43,7 @@ pub enum DifferenceKind {
     ProducerIds,
 }
 
-/// The read that shows a difference.
+/// What must be read to detect a difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Area {
     Partitions,
@@ -91,7 +92,7 @@ pub struct Subject {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotedDifference {
-    /// The jobs have had enough time to remove the difference.
+    /// The difference has lasted longer than the sync jobs need to resolve it.
     pub is_lasting: bool,
     /// The time of `detail`, in milliseconds since 1970.
     pub noted_ms: i64,
@@ -101,5 +102,5 @@ pub struct NotedDifference {
 
 pub type NotedDifferences = BTreeMap<Subject, NotedDifference>;
 
-/// The most subjects of one kind, so that the note fits into a record.
+/// The maximum number of subjects of one kind, so that all differences fit into one record.
 pub const NOTED_OF_KIND: usize = 50;

@@ -1,7 +1,9 @@
-//! The progress of a rescue that runs while its repair waits for approval. Must not read a log.
+//! The state of an *early rescue*. While the repair of a diverged standby waits for approval,
+//! truemirror already copies the records that exist only there to a rescue topic. The state topic
+//! stores its progress and size.
 //!
-//! The direction of the topic may be wrong, so the rescued records may stay in it. A replay
-//! needs their [`Fate`] in order not to send them a second time.
+//! The mirroring direction may turn out to be wrong, in which case the rescued records stay in
+//! their topic. `truemirror replay` needs their [`Fate`] to avoid sending them a second time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -103,7 +105,7 @@ impl EarlyRescue {
     }
 }
 
-/// The bytes that the early rescue of `topic` may still write, beside all `rescues` of its mirror.
+/// The bytes that the early rescue of `topic` may still write, given all `rescues` of its mirror.
 pub fn room_for(topic: &str, rescues: &EarlyRescues) -> u64 {
     let mut for_topic = TOPIC_LIMIT_GIB * GIB;
     let mut for_mirror = MIRROR_LIMIT_GIB * GIB;
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn only_undecided_rescues_count_towards_the_limits() {
+    fn only_rescues_awaiting_their_repair_count_towards_the_size_limits() {
         let mut rescues = EarlyRescues::from([
             ("1".into(), rescue("orders", GIB - 5, Fate::Undecided)),
             ("2".into(), rescue("clicks", GIB, Fate::Removed)),
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rescue_is_needed_unless_all_of_its_records_have_stayed() {
+    fn a_rescue_is_redundant_only_if_all_its_records_stayed_in_their_topic() {
         let is_redundant = |fate| rescue("orders", 1, fate).is_redundant();
 
         assert!(is_redundant(Fate::Kept([(0, 20)].into())));
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn rescued_offsets_are_no_loss_when_they_expire() {
+    fn expired_offsets_do_not_count_as_lost_if_they_were_rescued() {
         let rescue = rescue("orders", 1, Fate::Undecided);
 
         assert!(rescue.unsaved(0, 20..25).is_empty());

@@ -1,4 +1,6 @@
-//! The topics whose mirroring `truemirror finish` has ended. Must not decide when it may.
+//! The topics whose mirroring `truemirror finish` has ended after a migration, each with the
+//! cluster that stays active. This is stored in the state topic as *notes*, one per topic and one
+//! for a whole mirror.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +12,7 @@ use crate::side::Side;
 pub struct Finished {
     /// Each topic with the cluster that stays active.
     pub topics: BTreeMap<Arc<str>, Side>,
-    /// The mirror begins with no new topic either.
+    /// The whole mirror is finished, so it does not pick up new topics either.
     pub is_whole_mirror: bool,
 }
 

@@ -1,5 +1,7 @@
-//! The records of the state topic about consumer groups. Must not know their encoding, nor decide
-//! when they are written.
+//! The state topic records that say which consumer offsets and group configs on the destination
+//! belong to truemirror. Offset sync may move a group backwards only from an offset that is
+//! recorded here. Offsets that were committed before the current copy of a topic began are
+//! *inherited*, and count as truemirror's too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +18,13 @@ pub type GroupRecords = BTreeMap<GroupKey, GroupValue>;
 /// The key of a record, without its mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum GroupKey {
-    /// Type 10: a topic whose destination has commits from before the present copy. The record
-    /// exists until each group with such commits has a record of type 9.
+    /// Type 10: a destination topic with consumer offsets from before the current copy. The record
+    /// exists until each group with such offsets has a record of type 9.
     Inherited {
         /// The topic.
         topic: Arc<str>,
     },
-    /// Type 9: the commits of a group in a topic of the destination.
+    /// Type 9: the committed offsets of a group for a destination topic.
     Commits {
         /// The topic.
         topic: Arc<str>,
@@ -47,13 +49,14 @@ pub enum GroupValue {
     Configs(BTreeSet<Arc<str>>),
 }
 
-/// The commits of one group in one destination topic that truemirror may replace by lower offsets.
+/// The committed offsets of one group for one destination topic that truemirror may replace with
+/// lower ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCommits {
-    /// Partition and offset of each commit that truemirror has made, is about to make, or has
+    /// Each partition and offset that truemirror has committed, is about to commit, or has
     /// inherited. -1 matches every offset.
     pub offsets: BTreeSet<(i32, i64)>,
-    /// By partition, the offset to which the group must go back. The records that it has read from
+    /// By partition, the offset to which the group must be rewound. The records that it read from
     /// there on are gone.
     pub limits: OffsetsByPartition,
 }
@@ -76,7 +79,7 @@ impl OwnCommits {
         own
     }
 
-    /// True if truemirror may replace this commit.
+    /// True if truemirror may replace this committed offset.
     #[doc(hidden)]
     pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.offsets.contains(&(partition, offset))
@@ -84,7 +87,7 @@ impl OwnCommits {
     }
 }
 
-/// Adds `more` to `ends`. Of two ends of a partition the lower end stays.
+/// Adds `more` to `ends`, keeping the lower end offset of each partition.
 pub fn keep_lower(ends: &mut OffsetsByPartition, more: &OffsetsByPartition) {
     for (partition, end) in more {
         let known = ends.entry(*partition).or_insert(*end);
@@ -92,7 +95,7 @@ pub fn keep_lower(ends: &mut OffsetsByPartition, more: &OffsetsByPartition) {
     }
 }
 
-/// The topics with inherited commits, each with the ends of its logs.
+/// The topics with inherited consumer offsets, each with its log end offsets.
 pub fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let first = records.iter().map_while(|record| match record {
         (GroupKey::Inherited { topic }, GroupValue::Inherited(ends)) => {
@@ -103,7 +106,7 @@ pub fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, OffsetsByP
     first.collect()
 }
 
-/// The key of a group's commits in a topic.
+/// The key of a group's committed offsets for a topic.
 pub fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
     GroupKey::Commits {
         topic: Arc::clone(topic),
@@ -111,7 +114,7 @@ pub fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
     }
 }
 
-/// The recorded commits of a group in a topic.
+/// The recorded offsets of a group for a topic.
 pub fn own_commits<'r>(
     records: &'r GroupRecords,
     topic: &Arc<str>,
@@ -123,7 +126,7 @@ pub fn own_commits<'r>(
     }
 }
 
-/// All recorded commits, each with its topic and its group.
+/// All recorded consumer offsets, each with its topic and group.
 pub fn all_commits(
     records: &GroupRecords,
 ) -> impl Iterator<Item = (&Arc<str>, &Arc<str>, &OwnCommits)> {
@@ -149,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_inherited_offset_behind_the_end_must_go_back() {
+    fn only_an_inherited_consumer_offset_past_the_log_end_is_rewound() {
         let ends = OffsetsByPartition::from([(0, 100), (1, 100), (2, 100)]);
         let own = OwnCommits::inherited([(0, 150), (1, 100), (2, 7), (3, 900)], &ends);
         assert_eq!(own.limits, OffsetsByPartition::from([(0, 100)]));

@@ -1,4 +1,6 @@
-//! A copy that begins behind the start of its source. Must not look up offsets.
+//! With `mirror.topics.start`, a copy begins after the source's log start offset, and skips the
+//! older records. The state topic stores the first offsets together with both topic ids, so that
+//! they never apply to a recreated topic.
 
 use crate::side::BySide;
 use crate::state_topic::group_records::OffsetsByPartition;
@@ -15,7 +17,7 @@ pub enum Start {
     Time(i64),
 }
 
-/// Where a copy begins, and the two topics for which that holds.
+/// Where a copy begins, and the two topics to which that applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateStart {
     pub first_offsets: OffsetsByPartition,
@@ -32,8 +34,8 @@ impl LateStart {
         }
     }
 
-    /// True if the start is about these two topics, and not about earlier topics of their name.
-    /// Either can be the original: on a way back, the destination is.
+    /// True if the start is about these two topics, and not about earlier topics of the same name.
+    /// Either can be the original: after a failback, the destination is.
     pub fn is_about(&self, ids: BySide<TopicId>) -> bool {
         self.has_ids(ids.source, ids.destination) || self.has_ids(ids.destination, ids.source)
     }
@@ -57,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_holds_only_for_its_topics_and_partitions() {
+    fn start_offsets_apply_only_to_their_topic_ids_and_partitions() {
         let [unknown, original, copy, other] = [0, 1, 2, 3].map(|byte| TopicId([byte; 16]));
         let note = LateStart::new([(0, 7)].into(), original, copy);
         for (partition, ids, wanted) in [
@@ -72,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_note_of_an_earlier_copy_is_not_about_a_new_one() {
+    fn start_offsets_do_not_apply_to_a_recreated_topic() {
         let [original, copy, other] = [1, 2, 3].map(|byte| TopicId([byte; 16]));
         let note = LateStart::new(OffsetsByPartition::new(), original, copy);
         let is_about = |source, destination| {

@@ -1,5 +1,6 @@
-//! The part of a topic's record that `stop --raise-epochs` needs. Must not decide how epochs rise:
-//! `domain::failover::epochs` does.
+//! The state that `stop --raise-epochs` keeps in a topic's record in the state topic. That option
+//! raises the destination's leader epochs above the source's through leader elections, so that
+//! running consumers can move over. `domain::failover::epochs` plans the elections.
 
 use std::sync::Arc;
 
@@ -8,11 +9,12 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// The leader epochs of a source topic, and the progress of a stop that raises those of the copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
-    /// The last known epochs of the source, by partition. Partitions behind the end have epoch 0.
+    /// The last known epochs of the source, by partition. Partitions past the end of the list have
+    /// epoch 0.
     pub source: Arc<[LeaderEpoch]>,
     /// The progress of the stop.
     pub raise: Raise,
-    /// The partitions whose replica order and leader truemirror must set back.
+    /// The partitions whose replica order and leader truemirror must restore.
     pub origins: Arc<[Origin]>,
 }
 
@@ -42,7 +44,7 @@ pub struct Origin {
 }
 
 impl LeaderEpochs {
-    /// True while the topic must not be given to its clients.
+    /// True while the topic must not be made writable for clients.
     #[doc(hidden)]
     pub fn are_awaited(&self) -> bool {
         matches!(self.raise, Raise::Wanted | Raise::Due)

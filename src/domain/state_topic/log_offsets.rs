@@ -1,5 +1,5 @@
-//! One offset for each partition of a topic, such as its log starts or its log ends. Must not read
-//! a log.
+//! One offset for each partition of a topic, such as its log start or log end offsets, as the state
+//! topic stores them. They carry the topic id, so that they are never applied to a recreated topic.
 
 use super::group_records::OffsetsByPartition;
 use super::short_id::ShortId;

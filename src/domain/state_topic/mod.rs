@@ -1,4 +1,6 @@
-//! The content of the state topic. Must not know its encoding.
+//! The types of the records in `__mirror_state`, the compacted internal topic in which truemirror
+//! keeps all of its state. The `wire` crate encodes them, and `shard` decides which records a
+//! request writes.
 
 pub mod beginning;
 pub mod commands;

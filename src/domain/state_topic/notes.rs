@@ -1,5 +1,9 @@
-//! Notes: facts about a topic of a mirror for which the released records have no field. Must not
-//! decide when a note is written.
+//! A *note* is a small record in the state topic with one fact about a topic of a mirror, such as
+//! an approval or a warning. Older versions ignore notes, so new facts can be added without
+//! changing the released record types. This file lists all kinds.
+//!
+//! A *stop* makes a topic writable in a switch or failover. A *repair* removes the records that
+//! exist only on the standby, after saving them in a *rescue topic*.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,7 +34,8 @@ pub enum Note {
     /// The topics of the record are gone. The coordinators remove all records of this name, and
     /// this note last.
     Ended,
-    /// The ends of the source when the copy began. The note goes when the copy has reached them.
+    /// The source's end offsets when the copy began. The note is removed when the copy has reached
+    /// them.
     FirstEnds(OffsetsByPartition),
     /// The ends of the destination after the last truncation. A recreation stores none.
     Repaired(OffsetsByPartition),
@@ -40,30 +45,31 @@ pub enum Note {
     FenceRemoved,
     /// An operator knows of this rescue topic, or of this incomplete copy.
     Acknowledged,
-    /// The copy begins behind the start of its source.
+    /// The copy begins after the source's log start offset.
     LateStart(LateStart),
     /// The ends of the source when the mirror began with its `mirror.topics.start`.
     OldEnds(OldEnds),
     /// The mirror has recorded all of its [`Note::OldEnds`] for this value of
     /// `mirror.topics.start`. The key has no topic.
     Began(Start),
-    /// An operator has started a topic that both clusters have. So the records that the destination
-    /// had then are not the original.
+    /// An operator has started a topic that both clusters have, and so has chosen the source as the
+    /// original.
     Chosen,
     /// The source has this [quota](crate::claims::QuotaNotes). The key has the name of the quota in
     /// place of a topic.
     Quota(QuotaValue),
     /// The topic is or was compacted.
     Compacted(Compaction),
-    /// The last stop of the topic, until a start or until an operator acknowledges its shortfall.
+    /// The last stop of the topic, until a start or until an operator acknowledges its missing
+    /// records.
     Stop(StopNote),
     /// The topics that a mirror of a pair selects. The key has no topic.
     Selection(SelectionNote),
-    /// Commits of groups were written before the copy of this topic had reached their
-    /// [marks](crate::groups::marks).
+    /// Consumer offsets were synced before the copy of this topic had reached their
+    /// [marks](crate::groups::marks), the source's end offsets at the time they were read.
     CommitsAhead,
-    /// The mirror has seen the topic since the failover that left this cluster. That failover gives
-    /// no further permit.
+    /// The mirror has seen the topic since the failover away from this cluster. That failover
+    /// grants no further repair permit.
     Returned,
     /// The log starts of the topic when this cluster became its active cluster.
     ActiveFrom(LogOffsets),
@@ -73,7 +79,7 @@ pub enum Note {
     /// The most bytes by which a partition of the copy was larger than its original, when both were
     /// last measured. Only a topic with a `retention.bytes` has this note.
     ExcessBytes(i64),
-    /// The last stop has left room for that excess.
+    /// The last stop raised `retention.bytes` to leave room for that excess.
     LimitRaised(RaisedLimit),
     /// The replication factor of the topic that a recreation deletes.
     Replicas(i16),
@@ -88,9 +94,9 @@ pub enum Note {
     Finished(Side),
     /// The same for all topics, including future ones. The key has no topic.
     MirrorFinished,
-    /// By partition: where the copy ended at the failover that left the records of a rescue topic
-    /// behind. The history has these offsets only until the next turn in that direction. The key
-    /// has the name of the rescue topic.
+    /// By partition: where the copy ended in the failover that stranded the records of a rescue
+    /// topic. The partition's history has these offsets only until it is next mirrored in that
+    /// direction. The key has the name of the rescue topic.
     FailoverOffsets(OffsetsByPartition),
     /// The retention of the source topic. A failover needs it when the source is gone.
     SourceRetention(Retention),
@@ -109,17 +115,18 @@ pub enum Note {
     Unmirrored(Unmirrored),
     /// The facts about the copy of a topic that the source has deleted.
     KeptCopy(KeptCopy),
-    /// The key has the name of the rescue topic.
+    /// The records of a deleted and recreated topic were saved. The key has the name of the rescue
+    /// topic.
     OldRecords(OldRecords),
     /// A failover has made the copy of a deleted topic active, so the old cluster is known to lack
     /// the topic.
     Revived,
-    /// Mirroring of a finished topic has resumed. The note goes when the other site has withdrawn
-    /// its finish.
+    /// Mirroring of a finished topic has resumed. The note is removed when the other site has
+    /// withdrawn its finish.
     Resumed,
     /// The write fence of a finished topic.
     LeftFence(LeftFence),
-    /// The source has lost all recorded topics at once, including these. Topics that it gets
+    /// The source has lost all recorded topics at once, including these. Topics that appear there
     /// afterwards do not prove that the others were deleted on purpose. The key has no topic.
     SourceWiped(Vec<TopicId>),
     /// The principals to which the mirror denies Read on the standby, or is about to.
@@ -350,7 +357,8 @@ pub enum NoteKind {
     Acknowledged,
     LateStart,
     OldEnds,
-    /// Notes are written in this order, so this one follows the ends that it vouches for.
+    /// Notes are written in this order, so this one follows the `OldEnds` that it declares
+    /// complete.
     Began,
     Chosen,
     Quota,
@@ -457,7 +465,7 @@ pub fn notes_about<'n>(
         if let Some(note) = notes.get(&kind.of(&first.mirror, topic)) {
             by_mirror.insert(Arc::clone(&first.mirror), note);
         }
-        // No name lies between a name and the same name with a NUL behind it.
+        // No name sorts between a name and the same name followed by a NUL.
         from.mirror = format!("{}\0", first.mirror).into();
     }
     by_mirror

@@ -1,5 +1,6 @@
-//! The stored permission to delete or truncate a topic. Must not decide whether a repair may run:
-//! [`gate`](crate::gate) does.
+//! A repair truncates or recreates a standby topic to remove the records that exist only there. A
+//! *permit* is the stored approval for that, limited to given end offsets. It is granted by an
+//! operator or by a failover. [`gate`](crate::gate) decides whether a repair may run.
 
 use super::group_records::OffsetsByPartition;
 use super::log_offsets::LogOffsets;
@@ -10,8 +11,9 @@ const CLOCK_TOLERANCE_MS: i64 = 15_000;
 
 /// Allows repairs to remove the records that one topic had on one cluster at one moment.
 ///
-/// The permit stays through retries and restarts. It ends when both logs are equal, or when the
-/// topic is stopped. A record at or after its log ends is not covered, and keeps the whole topic.
+/// The permit survives retries and restarts. It ends when both logs are equal, or when the topic is
+/// stopped. A record at or after its log ends is not covered, and blocks the repair of the whole
+/// topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permit {
     pub grantor: Grantor,
@@ -77,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timestamp_can_withhold_the_approval_of_a_failover_but_never_grants_one() {
+    fn record_timestamps_can_narrow_a_failovers_repair_permit_but_never_widen_it() {
         const FAILOVER_MS: i64 = 1_000_000;
         let topic_id = TopicId([1; 16]);
 

@@ -1,5 +1,6 @@
-//! The configs by which brokers delete the records of a topic, and which of two topics deletes
-//! more.
+//! The retention and compaction configs of a topic, as the state topic stores them for a source.
+//! Comparing two of them shows which configs make a destination delete records that the source
+//! would keep.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl Retention {
         limits.into_iter().any(|limit: i64| limit >= 0)
     }
 
-    /// The configs because of which this topic deletes records that `source` keeps.
+    /// The configs that make this topic delete records that `source` keeps.
     pub fn shorter_than(&self, source: &Self) -> Vec<&'static str> {
         let mut keys = Vec::new();
         let is_lower = |key: &&str| {
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_limits_of_a_policy_in_force_delete_records() {
+    fn only_the_limits_of_the_active_cleanup_policy_count_as_shorter_retention() {
         for (destination, source, shorter) in [
             ("delete -1 7 1 0", "delete -1 7 9 9", ""),
             ("delete -1 -1 1 0", "delete 5 7 1 0", ""),

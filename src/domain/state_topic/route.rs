@@ -1,4 +1,5 @@
-//! Finds the state partition of a name, as in KIP-1279. Must not know the coordinators.
+//! Maps a mirror or a mirrored partition to the partition of the state topic that holds its
+//! records, with the hash function of KIP-1279.
 
 use crate::types::TopicPartition;
 
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn the_hash_matches_javas_string_hash_code() {
         // What Java 17 prints for `"...".hashCode()`.
         for (text, hash) in [
             ("", 0),
@@ -57,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_one_topic_are_spread() {
+    fn partitions_of_one_topic_are_spread_over_the_state_partitions() {
         let found: std::collections::BTreeSet<i32> = (0..50)
             .map(|index| of_partition("m", &TopicPartition::new("t", index), 50))
             .collect();

@@ -1,4 +1,5 @@
-//! The patterns of `mirror.topics`, as a note for the other site of a pair. Must not match them.
+//! The include and exclude patterns of `mirror.topics`, stored in the state topic so that the site
+//! that runs the reverse mirror can see which topics this mirror selects.
 
 use std::sync::Arc;
 

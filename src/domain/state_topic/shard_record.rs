@@ -1,4 +1,6 @@
-//! A record of a state partition, of any type.
+//! Any record of the state topic: the state of a mirror, topic or partition, a *note* with an
+//! additional fact about a topic, or the switch and failover *commands* of a pair. A *shard* is the
+//! in-memory content of one state topic partition.
 
 use super::commands::{Commands, CommandsKey};
 use super::notes::{Note, NoteKey};

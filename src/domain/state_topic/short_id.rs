@@ -1,4 +1,5 @@
-//! The form in which a note names a topic.
+//! A shortened topic id. Records in the state topic use it to say which incarnation of a topic name
+//! they are about, in half the space of a full id.
 
 use crate::types::TopicId;
 

@@ -1,5 +1,7 @@
-//! The notes about a topic whose copy can be larger than its original. Must not calculate a limit:
-//! [`topics::size_limit`](crate::topics::size_limit) does.
+//! A mirrored partition can be larger than its original, because of the placeholder records
+//! (*fillers*) at its empty offsets. So a switch or failover may raise `retention.bytes`, and
+//! records that in the state topic. [`topics::size_limit`](crate::topics::size_limit) calculates
+//! the value.
 
 use super::log_offsets::LogOffsets;
 
@@ -9,6 +11,6 @@ pub struct RaisedLimit {
     /// The value that the owner of the topic has chosen.
     pub original: i64,
     pub raised: i64,
-    /// The ends of the oversized partitions. All fillers are gone once the logs start there.
+    /// The end offsets of the oversized partitions. All fillers are gone once the logs start there.
     pub log_ends: LogOffsets,
 }

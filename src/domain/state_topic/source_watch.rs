@@ -1,5 +1,6 @@
-//! The watch on the source of a stopped topic, as the state topic records it. Must not decide what
-//! it finds.
+//! After a switch or failover has *stopped* a topic, truemirror watches the old source for *late
+//! writes*: records from producers that have not moved. This file has the watch as the state topic
+//! stores it, and the texts of its alert.
 
 use std::fmt;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl WatchedPartition {
 pub struct LateProducer {
     /// The id in its batches.
     pub producer_id: ProducerId,
-    /// Its `transactional.id`, if a broker has named it.
+    /// Its `transactional.id`, if a broker has reported it.
     pub transactional_id: Option<Arc<str>>,
 }
 
@@ -56,8 +57,8 @@ impl fmt::Display for LateProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "producer id {}", self.producer_id)?;
         match &self.transactional_id {
-            // Any client chooses this text. The quotes keep it from acting in a terminal or on the
-            // page.
+            // Any client can choose this text. Quoting escapes it, so that it is harmless in a
+            // terminal or on the status page.
             Some(id) => write!(f, " (transactional.id {id:?})"),
             None => Ok(()),
         }
@@ -79,7 +80,8 @@ impl LateWrites {
     pub const REMEDY: &str = "move the producers to the destination; if the source is still in use \
                               intentionally, truemirror recover acknowledges this";
 
-    /// The facts, with the name of the `source` and of the `act` that has moved the clients.
+    /// Describes the late writes, with the name of the `source` and of the `act` (switch, failover
+    /// or stop) that moved the clients.
     #[doc(hidden)]
     pub fn in_words(&self, source: &str, act: &str) -> String {
         let plural = if self.records == 1 { "" } else { "s" };
@@ -100,7 +102,7 @@ impl fmt::Display for LateWrites {
 }
 
 impl SourceWatch {
-    /// The alarm of this watch, if it has one.
+    /// The late writes that this watch has counted, if any.
     #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
         let records = self.partitions.iter().map(|partition| partition.records);
@@ -111,7 +113,8 @@ impl SourceWatch {
         })
     }
 
-    /// For each partition of `topic` with late records: their offsets in words.
+    /// A description of the offsets of the late records, for each partition of `topic` that has
+    /// some.
     #[doc(hidden)]
     pub fn late_offsets(&self, topic: &str) -> Vec<String> {
         let late = self

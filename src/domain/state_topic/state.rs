@@ -1,5 +1,5 @@
-//! The states of a mirrored partition, with the names, numbers and transitions of KIP-1279. Must
-//! not know the work in each state.
+//! The states of a mirrored partition and their allowed transitions, with the names and numbers of
+//! KIP-1279 (cluster mirroring). `partition::Lifecycle` does the work in each state.
 //!
 //! Names and numbers follow the KIP of June 2026 and the prototype of July 2026. Later prototypes
 //! use other numbers, and LOG_ALIGNMENT instead of LOG_TRUNCATION. truemirror does not read or
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_numbers_are_the_kips() {
+    fn state_names_and_numbers_match_kip_1279() {
         let wanted = [
             ("UNKNOWN", -1),
             ("LOG_TRUNCATION", 0),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_transitions_is_the_kips() {
+    fn state_transitions_match_kip_1279() {
         let table: [(PartitionState, &[PartitionState]); 9] = [
             (Unknown, &[]),
             (LogTruncation, &[Unknown, Stopped, Failed]),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_goes_where_failed_may_go() {
+    fn every_retry_state_is_an_allowed_transition_from_failed() {
         for previous in [Unknown].into_iter().chain(PartitionState::ALL) {
             assert!(
                 Failed.may_become(previous.retried_as()),

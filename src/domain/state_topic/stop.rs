@@ -1,5 +1,6 @@
-//! The note about the last stop of a topic: how long it waits for the source, and which records it
-//! has left there. Must not judge them.
+//! A *stop* ends the mirroring of a topic and makes it writable, as in a failover. Its record in
+//! the state topic says whether it still waits for the source and, once it is complete, how many
+//! records each partition may be missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +11,12 @@ use crate::append::unconfirmed::UnconfirmedOffsets;
 /// before it stops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StopNote {
-    /// The source has answered during the stop.
+    /// The source has responded during the stop.
     pub source_has_answered: bool,
     /// An operator has ended the wait for the source.
     pub is_abandoned: bool,
-    /// The mirror had not begun to copy the topic, so the owners have nothing to report.
+    /// The mirror had not begun to copy the topic, so the partitions' owners have nothing to
+    /// report.
     pub is_uncopied: bool,
     /// `None` until all partitions are STOPPED.
     pub result: Option<StopResult>,
@@ -30,12 +32,13 @@ pub struct StopResult {
     pub omits_shortfalls: bool,
 }
 
-/// The source when all partitions were STOPPED. The best news comes first.
+/// The state of the source when all partitions were STOPPED, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SourceAtEnd {
     /// It has listed its topics.
     Listed,
-    /// A broker lives, but a login, a quota or a broken path has kept it from listing them.
+    /// A broker is up, but an authentication failure, a quota or a network problem kept it from
+    /// listing them.
     Hindered,
     #[default]
     Silent,
@@ -49,10 +52,10 @@ pub struct StoppedPartition {
     pub end_offset: i64,
     /// The source's high watermark when it was last read, during the stop or at its end.
     pub source_end_offset: Option<i64>,
-    /// The source had decided all offsets below this one before the stop. `None` if it has not
-    /// answered the owner during the stop.
+    /// The source's last stable offset before the stop. `None` if the source did not respond to the
+    /// partition's owner during the stop.
     pub decided_end: Option<i64>,
-    /// The bounds of the records that the source has and the copy lacks.
+    /// The lower and upper bounds of the number of records that are missing from the copy.
     pub least_records: i64,
     pub most_records: Option<i64>,
     /// The upper bound of the missing records below `decided_end`.
@@ -68,15 +71,15 @@ pub struct StoppedPartition {
 /// Why a copy ends where it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The copy has all records that the source had when the stop asked it.
+    /// The copy has all records that the source had when the stop queried it.
     CaughtUp,
-    /// The source has not answered in time.
+    /// The source did not respond in time.
     SourceSilent,
-    /// The stop has not copied the last records for another cause, which the log names.
+    /// The stop did not copy the last records for another reason, which is logged.
     GivenUp,
     /// The partition was PAUSED or FAILED before the stop.
     Halted,
-    /// The owner has ended before it could report, or has an older version.
+    /// The owner exited before it could report, or runs an older version.
     Unreported,
     /// The clients have used the source, and the mirror had not begun to copy from there.
     Uncopied,

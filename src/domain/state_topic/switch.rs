@@ -1,25 +1,27 @@
-//! The record of a switch: its topics, its options and its step. Must not decide the next step.
+//! The state topic record of a switch, the planned move of topics to the standby: its topics, its
+//! options, its current step and the time each step took. Any process can continue a switch from
+//! this record.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A step of a switch, in their order. A switch can be given up before [`SwitchStep::Stop`].
+/// The steps of a switch, in order. A switch can be aborted (given up) before [`SwitchStep::Stop`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum SwitchStep {
-    /// Checks states, lag, transactions and rights.
+    /// Checks states, lag, transactions and permissions.
     #[default]
     Check,
     /// Denies writes at the source, or waits until they end.
     Quiet,
     /// Waits for the last records.
     Records,
-    /// Copies the last commits.
+    /// Syncs the final consumer offsets.
     Commits,
     /// Compares the ends of both logs.
     Compare,
-    /// The stop is decided. A large decision takes several appends, so some topics may not have it
-    /// yet.
+    /// The switch has committed to stopping its topics. That can take several appends, so some
+    /// topics may not be recorded as stopped yet.
     Stop,
     /// Waits until clients may write at the destination.
     Writable,
@@ -57,7 +59,7 @@ impl SwitchStep {
         matches!(self, Self::Done | Self::GivenUp)
     }
 
-    /// The step for operators.
+    /// The name of the step, as shown to operators.
     #[doc(hidden)]
     pub fn words(self, fence: bool) -> &'static str {
         match self {
@@ -81,7 +83,7 @@ impl SwitchStep {
 pub struct SwitchOptions {
     /// The topics that the command names.
     pub names: Vec<Arc<str>>,
-    /// Regular expressions for the whole names of further topics.
+    /// Regular expressions that match the whole names of more topics.
     pub patterns: Vec<Arc<str>>,
     /// An ACL denies writes at the source.
     pub fence: bool,
@@ -145,7 +147,7 @@ impl SwitchValue {
         }
     }
 
-    /// The sentence about a running switch.
+    /// A sentence that describes the switch, while it is running.
     #[doc(hidden)]
     pub fn words(&self) -> Option<String> {
         let step = self.step.words(self.options.fence);

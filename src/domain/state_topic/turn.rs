@@ -1,5 +1,6 @@
-//! One turn of a mirror on a partition, as the state topic records it. Must not judge turns:
-//! [`history`](crate::failback::history) does.
+//! A *turn* is one period during which a partition is mirrored in one direction, from a start to a
+//! switch or failover. The state topic records the offsets of the last turn, from which
+//! [`history`](crate::failback::history) works out which records both logs share at a failback.
 
 use crate::types::{LeaderEpoch, TopicId};
 
@@ -46,7 +47,7 @@ impl History {
     }
 }
 
-/// The mirror of a turn, as seen by the mirror that is to copy the partition now.
+/// Which mirror ran a turn, from the view of the mirror that is about to copy the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
     /// This mirror.

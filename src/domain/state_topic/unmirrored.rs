@@ -1,5 +1,7 @@
-//! The notes about topics that are no longer mirrored. `topics::unmirrored` decides which topics
-//! these are, and `topics::kept_copy` decides what becomes of their copies.
+//! The state topic records about *unmirrored* topics: those that were deleted or recreated on the
+//! active cluster, deselected, or finished. Their copy on the standby is kept at first, and its
+//! *outlook* says whether it will expire, be replaced or stay. `topics::unmirrored` and
+//! `topics::kept_copy` make these decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +34,8 @@ pub struct Unmirrored {
 }
 
 impl Unmirrored {
-    /// True if the state records of the topic stay, but count for nothing. Those of a finished
-    /// topic are removed instead.
+    /// True if the state records of the topic are kept but ignored. Those of a finished topic are
+    /// removed instead.
     pub fn hides_records(&self) -> bool {
         self.cause != UnmirroredCause::Finished
     }

@@ -1,8 +1,11 @@
-//! The keys and values of the state topic. Must not know their encoding, nor decide which records
-//! to write.
+//! The keys and values of the main records in the state topic: coordinators, mirrors, topics,
+//! partitions and copied ACLs. The `wire` crate encodes them.
 //!
-//! The topic is compacted, so keys have the topic and the partition. With KIP-1279's own key, the
-//! name of the mirror, compaction would keep only one partition per mirror.
+//! A topic is *held* while truemirror's config overrides apply to it. A *stop* ends its mirroring
+//! and makes it writable, and a *turn* is one period of mirroring it in one direction.
+//!
+//! The topic is compacted, so keys include the topic and the partition. With KIP-1279's own key,
+//! the name of the mirror, compaction would keep only one partition per mirror.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,7 +30,7 @@ const CONFIGS: [(&str, &str); 2] = [
     ("message.timestamp.type", "CreateTime"),
 ];
 
-/// Further configs of a new state topic.
+/// Additional configs of a new state topic.
 const MORE_CONFIGS: [(&str, &str); 2] = [
     ("compression.type", "producer"),
     // Keeps the history of the last hour for operators.
@@ -116,7 +119,7 @@ pub enum StateKey {
         /// The topic.
         topic: Arc<str>,
     },
-    /// Types 9, 10 and 20: the commits and configs of groups.
+    /// Types 9, 10 and 20: the consumer offsets and configs of groups.
     Group {
         /// The mirror.
         mirror: Arc<str>,
@@ -208,7 +211,7 @@ pub struct DataLoss {
 }
 
 impl DataLoss {
-    /// The words with their code.
+    /// The message for operators, with its code.
     #[doc(hidden)]
     pub fn reason(&self) -> Option<Reason> {
         self.words()
@@ -320,7 +323,7 @@ pub struct TopicValue {
     pub source_topic_id: TopicId,
     /// The destination topic's id; all zero if it is not known.
     pub destination_topic_id: TopicId,
-    /// The values that `stop` sets back for held configs. `None` is the broker's default.
+    /// The values that `stop` restores for the overridden configs. `None` is the broker's default.
     pub restored_configs: Vec<(Arc<str>, Option<Arc<str>>)>,
     /// The id of a destination topic that truemirror deletes and creates again.
     pub recreating: Option<TopicId>,
@@ -333,10 +336,10 @@ pub struct TopicValue {
     /// the offsets to the clients.
     pub last_round_made: bool,
     /// The topic with the records that only the destination had before truemirror last deleted or
-    /// cut this topic.
+    /// truncated this topic.
     pub rescue_topic: Option<Arc<str>>,
-    /// The records in `rescue_topic` are not deleted or cut yet. A repair that was interrupted
-    /// continues with the same rescue topic.
+    /// The records in `rescue_topic` have not been deleted or truncated from this topic yet. An
+    /// interrupted repair continues with the same rescue topic.
     pub rescue_is_open: bool,
     /// Counts the turns of both mirrors of a pair; 0 for a turn that began without the pair.
     pub turn: i32,
@@ -349,7 +352,7 @@ pub struct TopicValue {
     /// The leader epochs of the source, and the progress of `stop --raise-epochs`.
     pub leader_epochs: LeaderEpochs,
     /// The stop first copies what the source has added. No partition of the topic becomes STOPPED
-    /// before.
+    /// until then.
     pub stop_adds: Option<Addition>,
     /// `stop --all` has stopped the topic, so the whole mirror has failed over.
     pub stopped_with_all: bool,
@@ -388,7 +391,7 @@ pub enum Addition {
 
 impl TopicValue {
     /// The desired state of a partition with this recorded state. While a stop waits for additions,
-    /// partitions without a copy go on.
+    /// partitions without a copy keep mirroring.
     #[doc(hidden)]
     pub fn desired_of(&self, recorded: PartitionState) -> DesiredState {
         match (self.stop_adds, recorded) {
@@ -400,7 +403,7 @@ impl TopicValue {
         }
     }
 
-    /// The records that the source got after the stop, until their alarm ends.
+    /// The records that the source received after the stop, until the alert is cleared.
     #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
         self.source_watch.as_ref()?.late_writes()
@@ -427,14 +430,15 @@ impl TopicValue {
                 .is_some_and(|first| partition >= first)
     }
 
-    /// True until the configs are held for a new copy: the topic has belonged to its clients.
+    /// True while the topic belongs to its clients, which is until the config overrides for a new
+    /// copy are applied.
     #[doc(hidden)]
     pub fn was_with_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
     }
 
-    /// The ids of the original and its copy. Until the next hold or repair, a record has only those
-    /// of an earlier turn.
+    /// The ids of the original and its copy. Until the overrides are next applied or a repair runs,
+    /// a record has only the ids of an earlier turn.
     #[doc(hidden)]
     pub fn current_ids(&self) -> Option<BySide<TopicId>> {
         let ids = BySide {
@@ -571,7 +575,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stopped_is_shown_once_everybody_may_write() {
+    fn a_partition_shows_as_stopped_only_once_the_deny_write_acl_is_gone() {
         use PartitionState as S;
         let mut topic = TopicValue {
             desired: DesiredState::Stopped,
@@ -591,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_state_topic_is_fit_and_unfit_configs_are_named() {
+    fn a_new_state_topic_has_the_required_configs_and_wrong_ones_are_reported() {
         let new = new_configs();
         let of_new = |key: &str| {
             let found = new.iter().find(|(name, _)| &**name == key);

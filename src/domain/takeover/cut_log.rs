@@ -1,10 +1,12 @@
-//! The log of a partition that truemirror leads, as its followers must see it: it ends earlier than
-//! theirs. Must not hold records.
+//! Kafka has no API to truncate the end of a log, but a follower truncates to match its leader. So
+//! in a *takeover*, truemirror briefly becomes the partition's leader and presents a log that ends
+//! earlier than the real brokers' logs. This file computes its responses to their Fetch requests.
+//! It holds no records.
 //!
 //! The responses follow the rules of a real leader (`Partition.fetchRecords`,
 //! `LeaderEpochFileCache.endOffsetFor`). A follower with records that the leader does not have gets
-//! the last epoch that both have, and the end of this epoch in the leader's log. The follower
-//! removes everything behind it, and asks again.
+//! the last epoch that both have, and the end of that epoch in the leader's log. The follower
+//! truncates to that offset, and fetches again.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,7 @@ pub struct FollowerRequest {
 pub enum FollowerResponse {
     /// We do not lead the partition.
     NotLeader,
-    /// The follower must remove everything behind this end of this epoch.
+    /// The follower must truncate its log to the end of this epoch.
     Diverges {
         /// The last epoch that both logs have.
         epoch: LeaderEpoch,
@@ -35,7 +37,8 @@ pub enum FollowerResponse {
     },
     /// The follower's log ends where ours ends. All of it is replicated.
     AtEnd,
-    /// The follower knows all of that. It is answered when its request has waited long enough.
+    /// The follower already knows all that. The response is sent when its request has waited long
+    /// enough.
     NothingNew,
 }
 
@@ -44,7 +47,7 @@ pub enum FollowerResponse {
 enum FollowerProgress {
     /// It was told that its log has the right end.
     Notified,
-    /// It has requested again, so it knows.
+    /// It has fetched again, so it has received that response.
     Confirmed,
 }
 
@@ -56,7 +59,7 @@ pub struct CutLog {
     last_epoch: Option<LeaderEpoch>,
     /// The epoch of the leader before us.
     followed: LeaderEpoch,
-    /// The epoch in which we lead. A follower names it first.
+    /// The epoch in which we lead. We learn it from the first follower request.
     leads_in: Option<LeaderEpoch>,
     followers: BTreeMap<BrokerId, FollowerProgress>,
     closed: bool,
@@ -81,7 +84,7 @@ impl CutLog {
         self.end
     }
 
-    /// True once a follower has asked us as the leader.
+    /// True once a follower has fetched from us as its leader.
     pub const fn leads(&self) -> bool {
         self.leads_in.is_some()
     }
@@ -92,7 +95,7 @@ impl CutLog {
         self.leads() && brokers.iter().all(knows)
     }
 
-    /// Ends the lead: from now on no follower gets a response of a leader.
+    /// Ends our leadership: from now on every follower gets `NotLeader`.
     pub const fn close(&mut self) {
         self.closed = true;
     }
@@ -116,8 +119,8 @@ impl CutLog {
             }
         }
 
-        // This response makes the follower remove its records behind `end`. It never names an end
-        // below `self.end`: if we do not know where an epoch ends, we do not answer as a leader.
+        // This response makes the follower truncate to `end`. It never names an end below
+        // `self.end`: if we do not know where an epoch ends, we respond with `NotLeader`.
         if request.last_epoch != LeaderEpoch::NONE {
             let Some((epoch, end)) = self.end_of(request.last_epoch) else {
                 return FollowerResponse::NotLeader;
@@ -128,14 +131,14 @@ impl CutLog {
             }
         }
 
-        // We have no record for a follower that ends below our end. Another replica has them, and
-        // leads soon.
+        // We have no records for a follower that ends below our end. Another replica has them, and
+        // will soon be the leader.
         if request.offset != self.end {
             self.followers.remove(&follower);
             return FollowerResponse::NotLeader;
         }
 
-        // A follower that asks a second time has got our first response.
+        // A follower that fetches a second time has received our first response.
         if let Some(progress) = self.followers.get_mut(&follower) {
             *progress = FollowerProgress::Confirmed;
             return FollowerResponse::NothingNew;
@@ -183,10 +186,10 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_gets_the_responses_of_a_leader_with_the_cut_log() {
+    fn a_follower_gets_the_same_responses_as_from_a_leader_with_the_truncated_log() {
         // (epoch of the last record that stays, request, answer)
         for (last, request, response) in [
-            // We follow still, or an earlier leader is meant.
+            // We are still a follower, or the request is for an earlier leader.
             (Some(3), request(5, 100, 3), FollowerResponse::NotLeader),
             (Some(3), request(4, 70, 3), FollowerResponse::NotLeader),
             // The follower has more records, of the same epoch or of later ones.
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_cut_when_every_follower_knows_its_end() {
+    fn the_truncation_is_complete_when_every_follower_has_confirmed_the_new_end() {
         let mut log = log(Some(3));
         let at_end = request(6, 70, 3);
         assert_eq!(log.answer(ONE, at_end), FollowerResponse::AtEnd);

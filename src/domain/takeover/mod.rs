@@ -1,20 +1,21 @@
-//! Decides how truemirror changes a log as only its leader can: truemirror becomes the leader of
-//! the partition for a moment, serves the new log to the real brokers, and gives the partition
-//! back. Must not talk to brokers.
+//! The decisions of a *takeover*. Some changes to a log are possible only for its leader:
+//! truncating it, or skipping offsets. So truemirror registers as a broker, becomes the partition's
+//! leader for a moment, serves the new log to the real brokers, and hands the partition back. The
+//! `takeover` crate talks to the brokers.
 //!
 //! ```text
 //! fenced:    add truemirror as the first replica
 //! unfenced:  follow the leader ──► in sync ──► become the leader
-//!            ──► all followers cut, jump or append
-//!            ──► serve the partition no more, and remove truemirror from the replicas
+//!            ──► all followers truncate, skip offsets or append
+//!            ──► stop serving the partition, and remove truemirror from the replicas
 //!            ──► the real brokers have the partition again
 //! ```
 //!
 //! truemirror follows the leader from the end of the log. As the leader it has a [`CutLog`], which
 //! ends where the followers must end, or a `ServedLog`, which has only copies of the source's
-//! records. So it can lose nothing, and the real brokers can always go on without it. Each
-//! [`TakeoverStep`] follows from what the cluster shows now. A process that continues after a crash
-//! needs no memory.
+//! records. So it holds nothing that could be lost, and the real brokers can always continue
+//! without it. Each [`TakeoverStep`] follows from the cluster's current metadata, so a process that
+//! continues after a crash needs no saved state.
 
 mod cut_log;
 mod placement;

@@ -1,11 +1,12 @@
-//! Tests the steps of a takeover against a model of a cluster, over many random schedules. The real
-//! brokers must get the partition back. In a cut, no replica may lose a record below the cut, and
-//! all logs must end there. In jumps and served logs, each replica must be a prefix of the source
-//! at every moment, and get all of it in the end.
+//! Tests a *takeover*, in which truemirror briefly leads a partition to truncate or extend its log,
+//! against a model of a cluster over many random schedules. The real brokers must always get the
+//! partition back. After a truncation, all logs must end at the target, and none may lose a record
+//! below it. When truemirror skips offsets (a *jump*) or serves records, each replica must always
+//! be a prefix of the source, and have all of it in the end.
 //!
-//! The model has a controller with pending reassignments, fencing and elections, metadata that
-//! comes late, lost answers, slow followers with Kafka's rules of truncation, a process that is
-//! killed at any step and starts again, and a real broker that dies.
+//! The model has a controller with pending reassignments, fencing and elections, delayed metadata,
+//! lost responses, slow followers with Kafka's truncation rules, a process that is killed at any
+//! step and restarts, and a real broker that dies.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
@@ -20,9 +21,9 @@ use crate::types::{BrokerId, LeaderEpoch};
 
 const US: BrokerId = BrokerId(9);
 const REAL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
-/// Steps with faults. In the later steps everything ends well.
+/// The number of steps with faults. No faults are injected after them.
 const STORMY: u32 = 150;
-/// The controller fences a silent broker after so many steps.
+/// The controller fences a broker after this many steps without a heartbeat.
 const SESSION: u32 = 40;
 /// The records of each log carry the epochs in which they were written.
 const LOG: [i32; 10] = [0, 0, 0, 1, 1, 1, 1, 4, 4, 4];
@@ -99,7 +100,8 @@ impl Controller {
 
     fn assign(&mut self, target: Vec<BrokerId>) {
         let pending = self.pending.take();
-        // Kafka never ends a change that removes a broker which is still being added (measured).
+        // Kafka never completes a reassignment that removes a broker which is still being added
+        // (measured).
         let is_stuck = pending
             .as_ref()
             .is_some_and(|pending| !pending.before.contains(&US) && !target.contains(&US));
@@ -116,7 +118,7 @@ impl Controller {
         self.finish();
     }
 
-    /// Ends a pending change when all brokers that stay are in sync
+    /// Completes a pending reassignment when all brokers that stay are in sync
     /// (`PartitionReassignmentReplicas`).
     fn finish(&mut self) {
         let isr = &self.view.isr;
@@ -142,7 +144,7 @@ impl Controller {
     }
 }
 
-/// A change of replicas that has not ended.
+/// A reassignment that has not completed.
 #[derive(Clone, Debug)]
 struct Pending {
     before: Vec<BrokerId>,
@@ -169,7 +171,7 @@ trait Change: Debug {
     fn forget(&mut self);
     /// A broker catches up with a real leader.
     fn copy(&mut self, id: BrokerId, leader: BrokerId);
-    /// A broker fetches from the process. Returns the response in words, unless it is lost.
+    /// A broker fetches from the process. Returns a description of the response, unless it is lost.
     fn fetch(&mut self, id: BrokerId, leader_epoch: LeaderEpoch, rng: &mut Rng) -> Option<String>;
     /// Must be true at every moment.
     fn is_safe(&self) -> bool;
@@ -267,7 +269,7 @@ impl Change for Cutting {
     }
 }
 
-/// The log of a real broker. Like Kafka, it takes any later offset for the end of a hole.
+/// The log of a real broker. Like Kafka, it accepts a batch at any later offset, and leaves a hole.
 #[derive(Clone, Debug)]
 struct Replica {
     start: i64,
@@ -303,7 +305,7 @@ impl Replica {
     }
 }
 
-/// A jump to `START` if it is needed, then the batches behind it, each as a chunk.
+/// A jump to `START` if it is needed, then the batches after it, each as a chunk.
 #[derive(Debug)]
 struct Serving {
     replicas: [Replica; 3],
@@ -433,7 +435,7 @@ struct World<C> {
     shown: VecDeque<View>,
     change: C,
     process: Option<Process>,
-    /// Since when nobody has sent our heartbeats.
+    /// The number of steps since our last heartbeat.
     silent: u32,
     story: Vec<String>,
 }
@@ -462,7 +464,7 @@ impl<C: Change> World<C> {
         }
     }
 
-    /// Runs one schedule. It must settle within `calm` steps behind its faults.
+    /// Runs one schedule. It must settle within `calm` steps after the last fault.
     fn run(seed: u64, calm: u32) -> C {
         let mut world = Self::new(seed);
         for _ in 0..STORMY {
@@ -614,7 +616,7 @@ impl<C: Change> World<C> {
                 let is_whole = REAL.iter().all(|id| isr.contains(id));
                 match dead {
                     Some(dead) => self.controller.comes_back(dead),
-                    // The next one dies when all others are well.
+                    // A broker dies only while all others are healthy.
                     None if is_whole && self.rng.chance(30) => {
                         self.story.push(format!("{id} dies"));
                         self.controller.goes_away(id);
@@ -648,14 +650,14 @@ impl<C: Change> World<C> {
 }
 
 #[test]
-fn every_takeover_ends_with_the_real_brokers_and_nothing_else_is_lost() {
+fn a_truncation_always_returns_the_partition_and_loses_no_earlier_record() {
     for seed in 0..3_000 {
         World::<Cutting>::run(seed, 600);
     }
 }
 
 #[test]
-fn every_replica_is_a_prefix_of_the_source_after_kills_in_jumps_and_served_logs() {
+fn replicas_stay_a_prefix_of_the_source_when_a_takeover_is_killed() {
     let mut in_jumps = 0;
     let mut with_records = 0;
     for seed in 0..1_500 {

@@ -1,6 +1,6 @@
-//! Keeps new partitions of other topics away from truemirror while it is a broker. Chooses real
-//! brokers for the partitions that the controller still places on truemirror. Must not talk to
-//! brokers.
+//! During a takeover, truemirror is briefly registered as a broker, so the controller could place
+//! new partitions of other topics on it. This file makes that unlikely, recognizes such *stray*
+//! partitions, and chooses real brokers for them. The caller sends the requests.
 //!
 //! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced
 //! brokers of a rack after its unfenced brokers. The first replica is never fenced. Only a cordon
@@ -28,21 +28,21 @@ pub fn obeys_cordon(metadata_version: Option<i16>) -> bool {
     metadata_version.is_some_and(|level| level >= CORDONS_FROM)
 }
 
-/// The rack for truemirror, from the racks of the unfenced brokers. In the largest rack a fenced
-/// broker has its turn after all of them.
+/// The rack for truemirror, given the racks of the unfenced brokers. In the largest rack, a fenced
+/// broker is picked only after all of them.
 pub fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
     let size = |rack: &Option<Arc<str>>| racks.iter().filter(|other| *other == rack).count();
     racks.iter().min_by_key(|rack| Reverse(size(rack)))?.clone()
 }
 
-/// True if the controller can have placed this partition on truemirror. A takeover puts truemirror
+/// True if the controller may have placed this partition on truemirror. A takeover puts truemirror
 /// first, and the controller does that only with a broker that was unfenced without a cordon:
 /// `was_open`.
 pub fn is_stray(own_id: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
     replicas.contains(&own_id) && (was_open || replicas.first() != Some(&own_id))
 }
 
-/// True if a takeover can have added truemirror to these replicas: it is first, and one more than
+/// True if a takeover may have added truemirror to these replicas: it is first, and one more than
 /// the topic needs. `fewest` is the smallest number of replicas among the topic's partitions
 /// without truemirror. A real broker also has partitions that do not look like this.
 pub fn is_added(own_id: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cordon_counts_from_metadata_version_4_3() {
+    fn cordons_are_honored_from_metadata_version_4_3() {
         for (level, wanted) in [
             (None, false),
             (Some(25), false),
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_replica_is_a_stray_only_without_a_cordon() {
+    fn a_first_replica_counts_as_placed_by_the_controller_only_without_a_cordon() {
         for (replicas, was_open, wanted) in [
             (ids(&[1, 2]), true, false),
             (ids(&[1, 9]), false, true),
@@ -152,8 +152,8 @@ mod tests {
     }
 
     #[test]
-    fn a_real_broker_takes_the_place_of_truemirror() {
-        // (racks of brokers 1, 2 and so on; the fenced broker; replicas; turn; new replicas)
+    fn a_real_broker_replaces_truemirror_in_an_accidental_assignment() {
+        // (racks of brokers 1, 2 and so on; the fenced broker; replicas; number; new replicas)
         for (racks, fenced, replicas, number, wanted) in [
             ("---", 0, ids(&[1, 9, 2]), 0, ids(&[1, 2, 3])),
             ("---", 0, ids(&[9]), 0, ids(&[1])),

@@ -1,10 +1,12 @@
-//! The log of a partition that truemirror leads to make it longer: by a jump to a later start, or
-//! by chunks of batches with holes. Must not look into a chunk.
+//! The log that truemirror serves to the real brokers while it briefly leads a partition in order
+//! to extend it. It either makes the followers restart at a later log start offset (a *jump*), or
+//! sends them *chunks* of batches that may skip offsets. This file tracks the followers and picks
+//! the response to each Fetch. Chunks are opaque to it.
 //!
-//! A follower takes every missing offset for a hole, and empties its log for every later start. So
-//! the log gives nothing until all followers have fetched at the compared end (the gate), and later
-//! only to a follower at an offset to which the log has brought it. All followers get the same
-//! chunks, so each replica is a prefix of the longest one at any moment.
+//! A follower accepts any skipped offsets, and empties its log for any later start. So nothing is
+//! served until all followers have fetched at the end offset that was compared with the source (the
+//! *gate*), and then only at offsets to which this log has brought them. All followers receive the
+//! same chunks, so each replica is always a prefix of the longest one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -14,7 +16,7 @@ use thiserror::Error;
 use super::cut_log::FollowerRequest;
 use crate::types::{BrokerId, LeaderEpoch};
 
-/// The most chunks in a log: one that the followers append, and the next one.
+/// The maximum number of chunks in a log: the one that the followers are appending, and the next.
 const CHUNKS: usize = 2;
 
 /// Why the followers do not get all of a log.
@@ -47,14 +49,14 @@ pub enum Served<C> {
     Chunk(C),
     /// The follower does not know this high watermark yet.
     HighWatermark,
-    /// The follower is answered when its request has waited long enough.
+    /// The response is sent when the follower's request has waited long enough.
     NothingNew,
 }
 
-/// Whether a log takes a chunk.
+/// Whether a log accepts another chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// It takes a chunk whose batches have this leader epoch.
+    /// It accepts a chunk whose batches have this leader epoch.
     Now(LeaderEpoch),
     Later,
     Never,
@@ -86,12 +88,12 @@ struct Stride<C> {
 pub struct ServedLog<C> {
     /// The epoch of the leader before us.
     followed: LeaderEpoch,
-    /// The epoch in which we lead. A follower names it first.
+    /// The epoch in which we lead. We learn it from the first follower request.
     leads_in: Option<LeaderEpoch>,
     followers: BTreeMap<BrokerId, Follower>,
     /// The end of the shortest replica.
     high_watermark: i64,
-    /// The strides that end behind the high watermark.
+    /// The strides that end above the high watermark.
     strides: VecDeque<Stride<C>>,
     /// True while more chunks can come.
     is_fed: bool,
@@ -99,7 +101,7 @@ pub struct ServedLog<C> {
 }
 
 impl<C: Clone> ServedLog<C> {
-    /// A log for chunks behind `end`, where the logs of all `replicas` end. `followed` is the
+    /// A log for chunks after `end`, where the logs of all `replicas` end. `followed` is the
     /// current epoch of their leader.
     pub fn new(end: i64, replicas: &[BrokerId], followed: LeaderEpoch) -> Self {
         let follower = Follower {
@@ -163,9 +165,9 @@ impl<C: Clone> ServedLog<C> {
         self.is_fed = false;
     }
 
-    /// Begins no further jump or chunk. All followers still get the strides that one of them has
-    /// got, so that their logs are equal. Fails for this `reason` if the gate is shut, or if the
-    /// jump has not begun.
+    /// Starts no further jump or chunk. All followers still receive the strides that one of them
+    /// has received, so that their logs are equal. Fails with this `reason` if the gate is closed,
+    /// or if the jump has not begun.
     pub fn finish(&mut self, reason: Unserved) {
         let sent_ends = self.followers.values().map(|follower| follower.sent_to);
         let sent_end = sent_ends.max().unwrap_or(self.high_watermark);
@@ -174,13 +176,13 @@ impl<C: Clone> ServedLog<C> {
             self.fail(reason);
         }
 
-        // No follower has got the later strides, so all logs stay equal without them.
+        // No follower has received the later strides, so all logs stay equal without them.
         self.strides.retain(|stride| stride.end <= sent_end);
 
         self.end_feed();
     }
 
-    /// Ends the lead: from now on no follower gets a response of a leader.
+    /// Ends our leadership: from now on every follower gets `NotLeader`.
     pub fn fail(&mut self, reason: Unserved) {
         self.failure.get_or_insert(reason);
         self.strides.clear();
@@ -199,7 +201,7 @@ impl<C: Clone> ServedLog<C> {
         self.failure.map(Err).or_else(|| is_done.then_some(Ok(())))
     }
 
-    /// True once all followers have fetched at the compared end. Until then the log gives nothing.
+    /// True once all followers have fetched at the compared end. Until then nothing is served.
     fn is_gate_open(&self) -> bool {
         self.followers.values().all(|follower| follower.has_fetched)
     }
@@ -212,7 +214,7 @@ impl<C: Clone> ServedLog<C> {
         self.followers.get(&broker).copied()
     }
 
-    /// Takes note of a request, once. Frees the chunks that all followers have.
+    /// Records a request; call it once for each. Frees the chunks that all followers have.
     pub fn fetched(&mut self, broker: BrokerId, request: FollowerRequest) {
         let epoch = request.leader_epoch;
         let offset = request.offset;
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_begins_when_every_follower_is_at_the_compared_end() {
+    fn offsets_are_skipped_only_after_every_follower_has_fetched_at_the_expected_end() {
         let mut log = log();
         log.jump(9_000);
         assert_responses(&mut log, &[(ONE, 70, HighWatermark), (ONE, 70, NothingNew)]);
@@ -374,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn all_followers_get_the_same_chunks_and_the_lowest_end_as_high_watermark() {
+    fn followers_get_the_same_batches_and_the_slowest_sets_the_high_watermark() {
         assert_eq!(log().demand(), Demand::Later);
         let mut log = fed();
         assert_eq!(log.answer(ONE, request(OURS, 70), false), NothingNew);
@@ -407,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unexpected_request_gets_no_chunk() {
+    fn a_fetch_with_an_unexpected_epoch_or_offset_gets_no_records() {
         let elsewhere = |broker, offset| Some(Err(Unserved::Elsewhere { broker, offset }));
         for (broker, epoch, offset, outcome) in [
             // The request is meant for an earlier leader.
@@ -415,7 +417,7 @@ mod tests {
             (ONE, 7, 70, Some(Err(Unserved::Reelected))),
             (ONE, 6, 60, elsewhere(ONE, 60)),
             (ONE, 6, 71, elsewhere(ONE, 71)),
-            // A chunk ends here, but this follower has not got it from us.
+            // A chunk ends here, but this follower has not received it from us.
             (ONE, 6, 110, elsewhere(ONE, 110)),
             (BrokerId(3), 6, 70, elsewhere(BrokerId(3), 70)),
         ] {
@@ -430,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_finishes_completes_only_the_strides_that_have_begun() {
+    fn finishing_early_delivers_only_what_a_follower_has_already_received() {
         let mut records = fed();
         assert_eq!(fetch(&mut records, ONE, 70), Chunk('a'));
         records.finish(Unserved::Withdrawn);
@@ -469,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_never_goes_back() {
+    fn a_served_log_rejects_offsets_below_its_end() {
         let damaged = Some(Err(Unserved::Damaged));
         for (offsets, outcome) in [(501..502, None), (500..502, damaged), (600..600, damaged)] {
             let mut log = fed();

@@ -1,5 +1,6 @@
-//! The next step of a takeover, from what the cluster shows of the partition. Must not remember
-//! earlier steps.
+//! Chooses the next step of a *takeover*, in which truemirror joins a partition's replicas as a
+//! broker, becomes its leader to change the log, and hands it back to the real brokers. The step
+//! depends only on the current replicas and ISR, so it is also right after a crash.
 
 use thiserror::Error;
 
@@ -17,7 +18,7 @@ pub struct ShownReplicas<'a> {
 /// The goal of the takeover for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aim {
-    /// Lead it, to cut its log or to make it longer.
+    /// Lead it, to truncate or extend its log.
     Cut,
     /// Give it back: its log is changed, something went wrong, or an earlier process left it
     /// behind.
@@ -32,14 +33,14 @@ pub enum TakeoverStep {
     Assign(Vec<BrokerId>),
     /// Be unfenced, and cordoned with the same heartbeat where the cluster can.
     Unfence,
-    /// Fetch at the end of the log until the leader takes truemirror for in sync.
+    /// Fetch at the end of the log until the leader adds truemirror to the ISR.
     Follow,
     /// Let the preferred leader be elected, and wait until all followers have changed their logs.
     Lead,
-    /// Serve the partition no more, then make these brokers the replicas.
+    /// Stop serving the partition, then make these brokers the replicas.
     Return(Vec<BrokerId>),
-    /// As `Return`, while the leader does not take truemirror for in sync. The reassignment that
-    /// adds truemirror may be pending, and must be cancelled first.
+    /// Like `Return`, while truemirror is not in the ISR. The reassignment that adds truemirror may
+    /// be pending, and must be cancelled first.
     Cancel(Vec<BrokerId>),
     /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
     /// Nothing is lost by this, because truemirror has no record that exists only there.
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_steps() {
+    fn the_next_takeover_step_follows_from_the_replicas_and_the_isr() {
         use Aim::{Cut, Return};
         let out_of_sync = |id| {
             TakeoverStep::GiveUp(AbortReason::NotInSync {
@@ -171,7 +172,7 @@ mod tests {
                 TakeoverStep::Return(real_replicas()),
             ),
             (false, &[1, 2, 3], &[1, 2, 3], Return, TakeoverStep::Done),
-            // A broker is away.
+            // A broker is down.
             (true, &[1, 2, 3], &[1, 3], Cut, out_of_sync(2)),
             (false, &[9, 1, 2, 3], &[9, 2, 3], Cut, out_of_sync(1)),
             (

@@ -1,8 +1,9 @@
-//! Decides whether a log with tiered storage (KIP-405) can be cut. Must not ask a broker.
+//! Decides whether a log with tiered storage (KIP-405) can be truncated, from the offsets that a
+//! replica reports.
 //!
-//! A broker cuts only its local segments. If they begin behind the cut, it empties the log, and the
-//! uploaded history is out of reach. If the segment with the cut is uploaded, its remote copy keeps
-//! the removed records, and consumers can get them later.
+//! A broker truncates only its local segments. If they start after the truncation point, it empties
+//! the log, and the uploaded history becomes unreachable. If the segment with that point is
+//! uploaded, its remote copy keeps the removed records, and consumers can read them later.
 
 use thiserror::Error;
 
@@ -14,12 +15,12 @@ pub struct Uploads {
     pub log_start: i64,
     /// The first offset of its local segments.
     pub local_start: i64,
-    /// The last uploaded offset; -1 if there is none, or if the broker has not looked since its
-    /// start.
+    /// The last uploaded offset; -1 if there is none, or if the broker has not checked since it
+    /// started.
     pub last_uploaded: i64,
 }
 
-/// Why a log with tiered storage cannot be cut.
+/// Why a log with tiered storage cannot be truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Uncuttable {
     #[error("the brokers have uploaded it up to offset {0}, and cannot remove uploaded records")]
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_cut_behind_all_uploads_is_allowed() {
+    fn a_tiered_log_can_be_truncated_only_after_its_last_uploaded_offset() {
         for (tiering, (log_start, local_start, last_uploaded), wanted) in [
             (Uploading, (0, 0, -1), Ok(())),
             (Uploading, (0, 100, 99), Ok(())),
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_without_further_uploads_is_still_tiered() {
+    fn a_topic_with_remote_copy_disabled_still_counts_as_tiered() {
         let enable = "remote.storage.enable";
         let disable = "remote.log.copy.disable";
         for (keys, wanted) in [

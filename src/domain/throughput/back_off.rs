@@ -1,47 +1,46 @@
-//! Decides how fast a lane appends a backlog, so that the other clients of a destination broker
-//! keep their latency. Must not read a clock: a time is the duration since any fixed moment.
+//! Slows down catch-up so that the other clients of a destination broker keep their latency. It
+//! sizes and paces the Produce requests of a *lane*, one connection to the broker. Times are passed
+//! in as durations since any fixed moment.
 //!
-//! A probe is a request that costs the broker nothing. Its response is late only if the broker's
-//! threads or cores are busy, and then the answers to all other clients are late too. After late
-//! probes the lane sends small requests with pauses between them. While other producers write to
-//! the broker, the lane begins slowly and tolerates fewer late probes. Without other producers, our
-//! own load makes the probes late, and the lane does not back off.
+//! A *probe* is a request that costs the broker nothing. Its response is late only if the broker's
+//! threads or cores are busy, and then all other clients wait too. Late probes raise a score (the
+//! *strain*), above which the lane sends small requests with pauses between them. While other
+//! producers write to the broker, the lane starts slowly and tolerates fewer late probes. Without
+//! other producers, only our own load makes the probes late, and the lane does not back off.
 
 use std::time::Duration;
 
 use super::other_producers::Producers;
 
-/// The size of a request at full speed. Brokers collect the memory of larger requests at a higher
-/// cost.
+/// The size of a request at full speed. Larger requests cost the broker more garbage collection.
 const REQUEST_BYTES: usize = 1 << 20;
 
-/// The requests in flight to a broker nearby at full speed. Partitions that keep up wait behind
-/// them.
+/// The number of requests in flight to a nearby broker at full speed. Partitions that are caught up
+/// have to queue after them.
 const REQUESTS: usize = 4;
 
 /// The size of a request while the lane backs off. It leaves room for headers: in Kafka's default
 /// heap, requests above 512 KiB cause three times as many pauses for garbage collection.
 const SMALL_REQUEST_BYTES: usize = 480 << 10;
 
-/// A probe is late if it takes twice the round trip and this time.
+/// A probe is late if it takes longer than twice the round trip plus this time.
 const TOLERANCE: Duration = Duration::from_millis(2);
 
 /// A late probe raises the strain by `LATE`.
 const LATE: u32 = 400;
 const MOST_STRAIN: u32 = 4 * LATE;
 
-/// A punctual probe lowers the strain. The strain grows if more than 2 % of the probes are late.
+/// A timely probe lowers the strain. The strain grows if more than 2 % of the probes are late.
 const RELIEF: u32 = LATE / 50;
 
-/// The same beside other producers: 0.25 %. A pause for garbage collection makes a single probe
-/// late, but delays several of their records.
+/// The same while other producers are writing: 0.25 %. A garbage collection pause makes only one
+/// probe late, but delays several of their records.
 const SHARED_RELIEF: u32 = LATE / 400;
 
 /// Timers would make a shorter pause last longer than the request before it.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
-/// The longest pause. A request that has run into its time limit says nothing about the broker's
-/// speed.
+/// The longest pause. A request that has timed out says nothing about the broker's speed.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The backlog of a lane, and the strain on its broker.
@@ -63,12 +62,12 @@ impl BackOff {
         self.strain > LATE
     }
 
-    /// True if the last look found that other producers write to the broker.
+    /// True if the last check found that other producers write to the broker.
     pub fn is_shared(&self) -> bool {
         self.producers == Producers::Present
     }
 
-    /// Notes the time of the first request on a new connection, which may take another way.
+    /// Records the time of the first request on a new connection, which may take a different route.
     pub fn connected(&mut self, took: Duration) {
         self.round_trip = Some(took);
     }
@@ -87,12 +86,12 @@ impl BackOff {
         };
     }
 
-    /// Notes the producers that can feel the load of the broker.
+    /// Records whether there are other producers that the broker's load would affect.
     pub fn beside(&mut self, producers: Producers) {
         match producers {
             Producers::Absent => self.strain = 0,
-            // When a probe is late, the producers have already waited. So the lane begins slowly,
-            // and punctual probes speed it up.
+            // By the time a probe is late, the producers have already waited. So the lane starts
+            // slowly, and timely probes speed it up.
             Producers::Present if !self.is_shared() => self.strain = MOST_STRAIN,
             Producers::Present | Producers::Possible => {}
         }
@@ -107,7 +106,7 @@ impl BackOff {
             (REQUESTS, REQUEST_BYTES)
         };
 
-        // Bytes on their way to a distant broker are no load for it.
+        // Bytes in transit to a distant broker are no load for it.
         let distance = self.round_trip.unwrap_or_default().as_millis() / 4;
         let bytes = bytes * (1 + usize::try_from(distance.min(7)).unwrap_or(0));
 
@@ -119,7 +118,7 @@ impl BackOff {
         }
     }
 
-    /// Notes a request with so many bytes of backlog.
+    /// Records a request with this many bytes of backlog.
     pub fn sent(&mut self, bytes: usize) {
         self.in_flight_bytes = self.in_flight_bytes.saturating_add(bytes);
     }
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_repeated_late_probes_slow_a_lane_down() {
+    fn only_repeated_late_latency_probes_slow_down_catch_up() {
         let recovered = [[0, 9, 9, 9, 9, 9].as_slice(), &[1; 150]].concat();
         for (probes, is_active) in [
             ([0, 1, 2, 1].as_slice(), false),
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_strained_broker_gets_a_small_request_and_then_a_pause() {
+    fn an_overloaded_broker_gets_a_small_request_and_then_a_pause() {
         let mut lane = after(&[0, 9, 9, 9, 9]);
         let bytes = lane.request_bytes(ms(0));
         assert_eq!(bytes, SMALL_REQUEST_BYTES);
@@ -199,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_never_backs_off_without_other_producers() {
+    fn catch_up_never_backs_off_without_other_producers() {
         let mut lane = after(&[0, 9, 9, 9, 9]);
         lane.beside(Producers::Absent);
         for _ in 0..4 {
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn rare_late_probes_count_only_while_other_partitions_grow() {
+    fn rare_late_probes_cause_a_backoff_only_if_others_produce_to_the_broker() {
         for (producers, is_active) in [
             (Producers::Absent, false),
             (Producers::Possible, false),
@@ -228,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_begins_slowly_beside_other_producers_until_probes_are_punctual() {
+    fn catch_up_starts_slowly_with_other_producers_until_probes_are_on_time() {
         assert!(!beside(Producers::Possible).is_active());
         let mut lane = beside(Producers::Present);
         assert_eq!(lane.request_bytes(ms(0)), SMALL_REQUEST_BYTES);
@@ -240,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn short_pauses_add_up_beside_other_producers() {
+    fn short_pauses_accumulate_while_other_producers_are_writing() {
         for (producers, second_pause) in [
             (Producers::Possible, None),
             (Producers::Present, Some(ms(1))),
@@ -255,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_broker_gets_several_requests_without_a_pause() {
+    fn a_fast_broker_gets_several_requests_without_a_pause() {
         let mut lane = after(&[0]);
         for _ in 0..REQUESTS {
             assert_eq!(lane.request_bytes(ms(0)), REQUEST_BYTES);

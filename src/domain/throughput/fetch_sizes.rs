@@ -1,8 +1,9 @@
-//! Chooses the number and the size of the Fetch requests for a backlog. Must not read a clock.
+//! Chooses the number and size of the Fetch requests with which lagging partitions catch up, from
+//! the measured round trip and bandwidth to a source broker.
 //!
-//! A connection carries one response in each round trip, and the broker's send buffer may limit it
-//! further. So a distant source needs more connections and larger answers. A thin link needs small
-//! responses, or they would exceed the time limit of a request.
+//! A connection carries one response per round trip, and the broker's send buffer may limit it
+//! further. So a distant source needs more connections and larger responses. A low-bandwidth link
+//! needs small responses, or they would exceed the request timeout.
 
 use std::time::Duration;
 
@@ -16,13 +17,13 @@ const NEARBY_BYTES: usize = 6 << 20;
 const NEARBY_REQUESTS: usize = 2;
 const MOST_REQUESTS: usize = 32;
 
-/// Smaller requests cost a broker more than they bring.
+/// Smaller requests cost a broker more than they gain.
 const LEAST_BYTES: usize = 256 << 10;
 
 /// A response should take at most this much longer than a round trip.
 const TRANSFER: Duration = Duration::from_secs(1);
 
-/// The measured way to a source broker.
+/// The measured round trip and bandwidth to a source broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Distance {
     round_trip: Option<Duration>,
@@ -51,7 +52,7 @@ impl Distance {
     pub fn answered(&mut self, bytes: usize, batch_bytes: usize, took: Duration) {
         let aim = TRANSFER.saturating_add(self.round_trip.unwrap_or_default());
         let carried = bytes.saturating_mul(millis(aim)) / millis(took).max(1);
-        // A small, quick answer says nothing about the bandwidth.
+        // A small, quick response says nothing about the bandwidth.
         if took > aim || carried > self.transfer_bytes {
             self.transfer_bytes = carried;
         }
@@ -59,9 +60,9 @@ impl Distance {
         self.batch_bytes = batch_bytes.max(self.batch_bytes - self.batch_bytes / 8);
     }
 
-    /// The round trip, if it is the reason why `memory_bytes` move no faster. It is not if the link
-    /// is thin, or if less than half of the requests are `in_flight`: the memory is then full of
-    /// records that wait for the destination.
+    /// The round trip, if it is what limits the throughput with `memory_bytes`. It is not if the
+    /// link has low bandwidth, or if fewer than half of the requests are `in_flight`: the memory is
+    /// then full of records that wait for the destination.
     #[doc(hidden)]
     pub fn limiting_round_trip(
         &self,
@@ -109,7 +110,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn requests_follow_round_trip_bandwidth_and_memory() {
+    fn fetch_count_and_size_adapt_to_round_trip_bandwidth_and_memory() {
         // round trip and time of 4 MiB in ms, largest batch, partitions, memory; requests and their
         // size
         for (case, round_trip, took, batch, partitions, memory, count, bytes) in [
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_round_trip_limits_only_a_wide_link_with_a_quick_destination() {
+    fn the_round_trip_is_the_bottleneck_only_with_high_bandwidth_and_a_fast_destination() {
         // time of 8 MiB in ms, partitions, requests in flight
         for (case, took, partitions, in_flight, limits) in [
             ("wide link", 180, 4, 4, true),

@@ -1,6 +1,7 @@
-//! Compares the transactions that a partition gets with those that its destination takes. The
-//! marker of each transaction leaves a hole, which costs two requests, one after the other. Must
-//! not read a clock.
+//! Detects a partition that lags because its source commits transactions faster than the
+//! destination can accept them. Each transaction marker leaves a *hole*, an offset that must be
+//! filled with a control record, so a transaction costs two sequential requests. This file measures
+//! both rates, and words the diagnosis.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::fill::{HOLE_TIME, Method, Stretch, scaled};
 /// The speed of the source is measured over this time.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// Transactions a second.
+/// Transactions per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rates {
     source: u64,
@@ -35,8 +36,8 @@ impl Rates {
         })
     }
 
-    /// The rates of transactions, if neighbouring markers share a hole: `holes` have `missing`
-    /// offsets.
+    /// Converts the rates from holes to transactions, because adjacent markers share a hole:
+    /// `holes` holes have `missing` offsets.
     pub fn of_markers(self, missing: u64, holes: u64) -> Self {
         Self {
             source: scaled(self.source, missing, holes),
@@ -52,7 +53,7 @@ impl Rates {
         )
     }
 
-    /// `may_overlap` is false if the configuration forbids an overlap.
+    /// `may_overlap` is false if the configuration requires every request to wait for replication.
     pub const fn remedy(method: Method, may_overlap: bool) -> &'static str {
         match method {
             Method::Takeover => {
@@ -98,7 +99,7 @@ struct Window {
     source_end: i64,
 }
 
-/// The offsets that the source has got in a window.
+/// The offsets that the source received in a window.
 #[derive(Clone, Copy, Debug, Default)]
 struct Growth {
     time: Duration,
@@ -122,12 +123,13 @@ impl Default for HolePace {
 }
 
 impl HolePace {
-    /// The control records of a narrow hole wait for their request.
+    /// Records that the control records of a narrow hole are queued for sending.
     pub fn sent(&mut self, now: Duration, waits: Waits) {
         self.sent = Some((now, waits));
     }
 
-    /// Takes the time of a request that needs no follower. A single slow response counts little.
+    /// Records the time of a request that needs no follower. A single slow response has little
+    /// weight.
     pub fn leader_responded(&mut self, took: Duration) {
         let limit = self.times.leader_response.saturating_add(HOLE_TIME / 4);
         self.times.leader_response = took.min(limit);
@@ -137,10 +139,10 @@ impl HolePace {
         self.times
     }
 
-    /// Takes their response. True at the end of a window.
+    /// Records the response to the control records. True at the end of a window.
     pub fn written(&mut self, now: Duration, source_end: i64) -> bool {
         if let Some((sent_at, waits)) = self.sent.take() {
-            // The batch in front takes as long.
+            // The preceding batch takes just as long.
             let sample = now.saturating_sub(sent_at).saturating_mul(2);
             self.hole_time = average(self.hole_time, sample);
             if waits == Waits::Both {
@@ -177,7 +179,7 @@ impl HolePace {
             .saturating_mul(stretch.holes.try_into().unwrap_or(u32::MAX))
     }
 
-    /// The rates, if the partition falls behind. Its `lag` has the holes of `stretch`.
+    /// The rates, if the partition is falling behind. Its `lag` contains the holes of `stretch`.
     pub fn behind(&self, stretch: Stretch, lag: u64) -> Option<Rates> {
         if self.time_for(stretch) <= WINDOW {
             return None;
@@ -202,7 +204,7 @@ mod tests {
     use crate::fill::Kind;
 
     #[test]
-    fn rare_ends_of_the_source_and_shared_holes_give_the_true_rates() {
+    fn rates_are_correct_with_infrequent_source_offsets_and_adjacent_markers() {
         // 600 transactions a second have 6 offsets each. A hole has two markers, and takes 10 ms.
         let mut pace = HolePace::default();
         for step in 0..2_000_u32 {
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn estimates_follow_an_overlap_and_its_cause_stays_known() {
+    fn estimates_adapt_to_skipped_replication_waits_but_still_blame_the_followers() {
         let mut pace = HolePace::default();
         for (waits, micros) in [(Waits::Both, 5_000), (Waits::Neither, 500)] {
             for _ in 0..500 {
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_source_that_is_faster_than_the_destination_is_named() {
+    fn transaction_rates_are_reported_only_if_the_source_is_faster() {
         // A hole takes 10 ms, and a transaction has 6 offsets.
         for (offsets_in_10_ms, holes, wanted) in [
             (18, 1_000, Some((300, 100))),

@@ -1,12 +1,13 @@
-//! Decides whether small compressed batches are joined, which costs truemirror CPU time and saves
-//! the destination more. Must not read a clock.
+//! Decides whether to merge (*join*) the small compressed batches that are queued for a partition.
+//! Recompressing them costs CPU time on truemirror's workers, but saves the destination brokers
+//! their cost per batch.
 
 use std::time::Duration;
 
 /// The CPU time that a batch costs a destination broker, however small it is.
 const BROKER_BATCH: Duration = Duration::from_micros(100);
 
-/// The facts about a partition of which several small batches wait.
+/// The facts about a partition that has several small batches queued.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     /// More batches follow, so throughput matters more than the delay of these.
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_are_joined_if_the_destination_is_the_limit() {
+    fn batches_are_merged_if_the_destination_is_the_bottleneck() {
         for (has_backlog, is_destination_busy, brokers, jobs, micros, expected) in [
             // Two workers are faster than the brokers.
             (true, false, 1, 9, 30, true),
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cost_follows_the_last_jobs() {
+    fn the_cpu_cost_per_batch_is_a_moving_average_of_recent_jobs() {
         let mut cost = Cost::default();
         assert_eq!(cost.of_batch(), Duration::ZERO);
         cost.add(Duration::from_millis(3), 100);

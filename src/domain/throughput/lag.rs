@@ -1,4 +1,5 @@
-//! Computes the lag in seconds, also under constant load. Must not read a clock.
+//! Computes the replication lag in seconds, even under constant load. The caller passes in the
+//! offsets and the time.
 //!
 //! The copy of a busy topic is almost never equal to its source at the time of a measurement. So
 //! truemirror remembers a source offset with its time. When the copy reaches this offset, it has
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_owner_knows_no_time_until_the_copy_has_reached_an_end_that_it_saw() {
+    fn a_new_owner_has_no_time_lag_until_the_copy_reaches_an_observed_end_offset() {
         let mut completeness = Completeness::default();
         for (heard_at, source_end, copy_end, expected) in [
             (1, 100, 40, None),
@@ -105,18 +106,18 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_is_as_old_as_the_first_missing_record() {
+    fn the_time_lag_is_the_age_of_the_first_missing_record() {
         // When, the source's last stable offset, the destination's high watermark, and since when
         // it is not up to date.
         let looks = [
             (1, 10, 10, 1),
             // Idle.
             (2, 10, 10, 2),
-            // It flows, never equal, one second behind.
+            // Under load: never equal, and one second behind.
             (3, 20, 15, 2),
             (4, 30, 25, 3),
             (5, 40, 35, 4),
-            // The destination stands still: what came at 5 is missing.
+            // The destination stalls: the records from second 5 are missing.
             (6, 50, 39, 4),
             (9, 90, 39, 4),
             // It has what was there at 5, not yet what was there at 10.
@@ -124,9 +125,9 @@ mod tests {
             (11, 99, 94, 5),
             (12, 99, 95, 10),
             (13, 99, 99, 13),
-            // Nothing was heard of the source since.
+            // No newer response from the source.
             (13, 99, 99, 13),
-            // It came back with less: what it has now counts.
+            // The source's log has become shorter, and its current end counts.
             (14, 120, 99, 13),
             (15, 99, 99, 15),
         ];
@@ -146,7 +147,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn it_is_never_too_short(steps in proptest::collection::vec((0_i64..20, 0_i64..20), 1..60)) {
+        fn the_time_lag_is_never_underestimated(steps in proptest::collection::vec((0_i64..20, 0_i64..20), 1..60)) {
             let mut lag = UpToDate::new(0_usize);
             // The source's end offset at each time.
             let mut had = vec![0_i64];

@@ -1,4 +1,6 @@
-//! The value of `limits.memory` that a distant source needs. Must not measure the distance.
+//! Catch-up can have only `limits.memory` in flight per round trip, so a distant source needs a
+//! higher limit. Given the measured round trip, this file computes that value and words the advice
+//! for the operator.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ const DISTANT: Duration = Duration::from_millis(10);
 /// The needed value is a multiple of this, so that it does not change with each measurement.
 const STEP_BYTES: usize = 32 * MIB;
 
-/// A link on which `limits.memory` slows a backlog down.
+/// The advice for a link on which `limits.memory` slows down catch-up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryNeed {
     /// No backlog reaches this rate: each round trip moves the memory at most once.
@@ -56,7 +58,7 @@ pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> 
     })
 }
 
-/// A size as the configuration takes it.
+/// A size in the syntax of the configuration file.
 fn size(bytes: usize) -> String {
     if bytes.is_multiple_of(MIB) {
         format!("{}MiB", bytes / MIB)

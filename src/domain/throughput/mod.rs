@@ -1,4 +1,5 @@
-//! The speed of a copy: its limits, the sizes of its requests, and its lag. Must not read a clock.
+//! Decisions about mirroring speed: rate limits, request sizes, backoff for busy brokers, and the
+//! lag. None of them reads a clock; the caller passes in the time.
 
 pub mod back_off;
 pub mod fetch_sizes;

@@ -1,6 +1,7 @@
-//! Decides whether a backlog has anybody to back off for, from the ends of the destination's
-//! partitions that are not mirrored. Must not read a clock: a time is the duration since any fixed
-//! moment.
+//! Finds out whether other producers are writing to the destination, because catch-up backs off
+//! only for their sake. A *look* samples the high watermarks of the non-mirrored partitions that
+//! one broker leads, and a change between two looks reveals a producer. Times are passed in as
+//! durations since any fixed moment.
 //!
 //! A producer at any broker counts for all brokers: it can wait for them as followers, and its
 //! leader replicates their appends.
@@ -10,8 +11,8 @@ use std::time::Duration;
 
 use crate::types::BrokerId;
 
-/// The most partitions of a look. A longer ListOffsets request would itself delay the broker's
-/// clients.
+/// The maximum number of partitions in a look. A longer ListOffsets request would itself delay the
+/// broker's clients.
 pub const SAMPLE: usize = 500;
 
 /// The intervals of the looks at a broker: after the first look, while it has no producers, and
@@ -20,10 +21,10 @@ const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
 
-/// Brokers log each refused check of a right.
+/// Brokers log each denied permission check.
 const RIGHT_CHECK_EVERY: Duration = Duration::from_secs(600);
 
-/// The producers that can feel the load of a broker.
+/// Whether there are other producers that a broker's load would affect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Producers {
     /// The looks prove that there are none.
@@ -89,13 +90,14 @@ impl OtherProducers {
         self.looks.entry(leader).or_default()
     }
 
-    /// True if a check of the right to describe all topics is due. The check then counts as begun.
+    /// True if a check of the permission to describe all topics is due. The check then counts as
+    /// begun.
     pub fn begin_right_check(&mut self, now: Duration) -> bool {
         begin(&mut self.right_check_at, now)
     }
 
-    /// Notes the result of that check, or `None` without a response. True if the right is newly
-    /// known to be missing.
+    /// Records the result of that check, or `None` without a response. True if the permission has
+    /// just been found to be missing.
     pub fn right_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
         let Some(sees_all_topics) = sees_all_topics else {
             self.right_check_at = now.saturating_add(CHECK_EVERY);
@@ -107,8 +109,8 @@ impl OtherProducers {
         !sees_all_topics && before != Some(false)
     }
 
-    /// The producers that can feel the load of `broker`. `leaders` lead partitions that are not
-    /// mirrored.
+    /// Whether there are other producers that the load of `broker` would affect. `leaders` lead
+    /// partitions that are not mirrored.
     pub fn at(&self, broker: BrokerId, leaders: impl IntoIterator<Item = BrokerId>) -> Producers {
         let mut producers = match self.sees_all_topics {
             Some(true) => Producers::Absent,
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn only_equal_ends_of_all_partitions_rule_out_producers() {
+    fn only_unchanged_end_offsets_of_all_partitions_rule_out_other_producers() {
         for (ends, is_complete, found) in [
             ([].as_slice(), true, Possible),
             (&[7], true, Possible),
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_free_of_producers_only_if_all_topics_are_seen_and_still() {
+    fn other_producers_are_ruled_out_only_if_all_topics_are_visible_and_idle() {
         let still = after(&[7, 7], true);
         let growing = after(&[7, 9], true);
         // The looks at the brokers 1 and 2.
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_right_is_reported_once_and_checked_rarely() {
+    fn a_missing_describe_permission_is_reported_once_and_rechecked_rarely() {
         let mut others = OtherProducers::default();
         let mut now = NOW;
         for (result, is_news, pause) in [

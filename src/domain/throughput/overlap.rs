@@ -1,9 +1,11 @@
-//! Decides when a partition overlaps its requests with the replication. The overlap has a small
-//! risk, so only a partition that needs it gets it. Must not read a clock.
+//! Each transaction marker leaves a *hole* that is filled with a control record, and normally
+//! truemirror waits for the followers both before and after that. In an *overlap* it skips both
+//! waits. That carries a small risk, so this file enables it only while a partition is lagging
+//! because of those waits.
 
 use std::time::Duration;
 
-/// An overlapped request must follow the previous one within this time. After a longer gap, the
+/// An overlapped request must follow the previous one within this time. After a longer pause, the
 /// leader's log may have changed unnoticed.
 pub const MAX_GAP: Duration = Duration::from_millis(250);
 
@@ -21,7 +23,8 @@ const SHORT_BACKLOG: Duration = Duration::from_secs(1);
 pub enum Setback {
     /// A request was slow or throttled.
     Delay,
-    /// The partition has resumed, usually after an election. A second election often follows soon.
+    /// The partition has had to reread its log end, usually after an election. A second election
+    /// often follows soon.
     Resume,
 }
 
@@ -39,7 +42,7 @@ impl Setback {
 pub struct HoleTimes {
     /// The two requests of a hole, with both waits for the followers.
     pub with_waits: Duration,
-    /// One request that the leader answers by itself.
+    /// One request that the leader handles without its followers.
     pub leader_response: Duration,
 }
 
@@ -59,8 +62,8 @@ pub struct OverlapChoice {
 }
 
 impl OverlapChoice {
-    /// True if the next hole is to overlap. `holes` more follow it. An overlap goes on until the
-    /// partition has caught up, because each end costs a check of the log.
+    /// True if the next hole should be overlapped. `holes` more follow it. An overlap continues
+    /// until the partition has caught up, because ending it costs a check of the log.
     pub fn at_hole(&mut self, now: Duration, holes: u64, times: HoleTimes) -> bool {
         let behind_for = now.saturating_sub(*self.behind_since.get_or_insert(now));
         let backlog = times
@@ -99,7 +102,7 @@ mod tests {
     };
 
     #[test]
-    fn only_a_lasting_backlog_that_waits_for_the_followers_overlaps() {
+    fn replication_waits_are_skipped_only_for_a_lasting_backlog_that_they_cause() {
         let distant_leader = HoleTimes {
             leader_response: ms(4),
             ..DISTANT_FOLLOWERS
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overlap_lasts_until_a_setback_or_the_end_of_the_backlog() {
+    fn replication_waits_return_after_an_error_or_when_the_partition_catches_up() {
         let mut choice = OverlapChoice::default();
         choice.at_hole(ms(0), 500, DISTANT_FOLLOWERS);
         assert!(choice.at_hole(ms(500), 500, DISTANT_FOLLOWERS));

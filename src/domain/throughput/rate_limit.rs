@@ -1,13 +1,13 @@
-//! Limits the bytes that a mirror moves in a second. Must not read a clock: a time is the duration
-//! since any fixed moment.
+//! Limits the bytes per second that a mirror transfers, by delaying and shrinking its requests.
+//! Times are passed in as durations since any fixed moment.
 
 use std::time::Duration;
 
-/// The limit holds for any time that is much longer. Requests for fewer bytes than fit into this
-/// time never wait.
+/// The allowed burst. Requests for fewer bytes than fit into this time never wait, and the limit
+/// holds over any much longer period.
 const SLACK: Duration = Duration::from_millis(250);
 
-/// A request has at most the bytes of this part of a second, so that no pause is long.
+/// A request is limited to this fraction of a second's bytes, so that no pause is long.
 const REQUESTS_PER_SECOND: usize = 4;
 
 /// A limit of bytes per second, or none.
@@ -78,7 +78,7 @@ mod tests {
             (0, 250, 250),
             (100, 100, 250),
             (350, 0, 0),
-            // A pause saves nothing up.
+            // Idle time builds up no credit.
             (5_000, 1_000, 750),
         ] {
             pace.count(bytes, ms(now));

@@ -1,5 +1,6 @@
-//! The log of a partition's leader, with the checks that Kafka makes of our producer. Must not know
-//! connections, nor choose a fault.
+//! A test model of a partition leader's log, with Kafka's epoch, sequence and duplicate checks for
+//! an idempotent producer. The tests of the append machine write to it, and inject the faults
+//! themselves.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -11,7 +12,7 @@ use crate::types::{LeaderEpoch, ProducerEpoch, Sequence};
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub(super) const INVALID_PRODUCER_EPOCH: i16 = 47;
 
-/// A broker recognises a repetition of so many batches.
+/// A broker detects duplicates among this many recent batches.
 const REMEMBERED_BATCHES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -48,13 +49,13 @@ struct Stamp {
     timestamp: i64,
 }
 
-/// The leader's memory of our producer.
+/// The leader's producer state for our producer id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Producer {
     epoch: ProducerEpoch,
     /// Sequences and base offsets of the last batches of this epoch.
     window: VecDeque<(RangeInclusive<i32>, i64)>,
-    /// The broker forgets the producer by this time.
+    /// The broker expires the producer based on this timestamp.
     last_timestamp: i64,
 }
 
@@ -67,7 +68,7 @@ impl Producer {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Log {
-    /// Also the deleted batches.
+    /// Includes the deleted batches.
     pub(super) batches: Vec<Batch>,
     pub(super) start: i64,
     pub(super) high_watermark: i64,
@@ -100,7 +101,7 @@ impl Log {
         batches.collect()
     }
 
-    /// The ends of the batches that a follower may lack.
+    /// The end offsets of the batches that a follower may be missing.
     pub(super) fn unreplicated_ends(&self) -> Vec<i64> {
         let ends = self.batches.iter().map(Batch::end);
         ends.filter(|end| *end > self.high_watermark).collect()
@@ -160,7 +161,7 @@ impl Log {
         }
     }
 
-    /// `ProducerAppendInfo.appendEndTxnMarker`. False if the control batch is refused.
+    /// `ProducerAppendInfo.appendEndTxnMarker`. False if the control batch is rejected.
     pub(super) fn write_filler(&mut self, epoch: ProducerEpoch, now: i64) -> bool {
         if self.is_fenced(epoch) {
             return false;
@@ -180,8 +181,8 @@ impl Log {
         self.push(vec![Content::Foreign], None)
     }
 
-    /// The next leader has the log up to `end`, and rebuilds its memory from the batches above the
-    /// log start.
+    /// Elects a leader whose log reaches `end`. It rebuilds its producer state from the batches
+    /// above the log start offset.
     pub(super) fn elect(&mut self, end: i64) {
         self.leader_epoch += 1;
         self.batches.retain(|batch| batch.end() <= end);
@@ -192,7 +193,7 @@ impl Log {
         }
     }
 
-    /// Forgets our producer unless its last batch is newer than `timestamp`.
+    /// Expires our producer unless its last batch is newer than `timestamp`.
     pub(super) fn expire_producer(&mut self, timestamp: i64) {
         self.producer
             .take_if(|producer| producer.last_timestamp <= timestamp);

@@ -1,21 +1,22 @@
-//! Tests the append machine against a model of a broker partition, over many random schedules. The
-//! log must never differ from the source, unless the partition is FAILED. Must not know anything
-//! that a real broker would not tell.
+//! Tests the append machine against a model of a broker partition, over many random interleavings
+//! of events (*schedules*). The log must never differ from the source, unless the partition is
+//! FAILED. The machine learns only what a real broker would report. A *hole* is a range of offsets
+//! with no records, which the machine fills with control batches (*fillers*).
 //!
-//! The model has the window of five batches for each producer, unknown and expired producers,
-//! epochs, control batches without sequence, transient refusals, too few in-sync replicas,
-//! elections that lose the tail above the high watermark, also unnoticed by the writer, lost
-//! connections, killed processes whose requests arrive late, two writers at once, a foreign writer,
-//! and a log start that rises. Writers join and cut the source's batches at random.
+//! The model covers the duplicate window of five batches per producer, unknown and expired
+//! producers, epochs, control batches without a sequence, retriable errors, too few in-sync
+//! replicas, elections that lose the tail above the high watermark (even unnoticed by the writer),
+//! lost connections, killed processes whose requests arrive late, two concurrent writers, an
+//! unrelated producer (*foreign writer*), and an advancing log start offset. Writers merge and
+//! split the source's batches at random.
 //!
 //! No schedule has these combinations:
 //! - holes with several writers, or with requests that arrive late after an election: fillers have
-//!   no sequence, so the broker cannot refuse them;
-//! - holes with a foreign writer or a refused batch;
-//! - a foreign writer with several writers or a refused batch;
-//! - old records with late requests, several writers, a foreign writer or a refused batch;
-//! - a leader that is elected again with any other option than holes, deletions and too few
-//!   in-sync replicas.
+//!   no sequence, so the broker cannot reject them;
+//! - holes with a foreign writer or a rejected batch;
+//! - a foreign writer with several writers or a rejected batch;
+//! - old records with late requests, several writers, a foreign writer or a rejected batch;
+//! - a re-elected leader with any fault other than holes, deletions and too few in-sync replicas.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
@@ -38,7 +39,7 @@ const NOT_ENOUGH_REPLICAS_AFTER_APPEND: i16 = 20;
 const REQUEST_TIMED_OUT: i16 = 7;
 const NOW: i64 = 1_700_000_000_000;
 const DAY_MS: i64 = 86_400_000;
-/// The schedules for each set of faults.
+/// The number of schedules for each set of faults.
 const SCHEDULES_EACH: u64 = 10_000;
 
 #[derive(Clone, Debug)]
@@ -79,7 +80,7 @@ enum PendingResponse {
 
 #[derive(Debug, Default)]
 struct Connection {
-    /// The writer that still listens.
+    /// The writer that is still waiting for responses.
     owner: Option<usize>,
     requests: VecDeque<Request>,
     responses: VecDeque<PendingResponse>,
@@ -102,7 +103,7 @@ struct Writer {
 struct Faults {
     holes: bool,
     writers: usize,
-    /// Some records are old, and the source may be silent for a day: the broker forgets producers.
+    /// Some records are old, and the source may be idle for a day, so the broker expires producers.
     old_records: bool,
     foreign: bool,
     poison: bool,
@@ -117,7 +118,8 @@ struct Faults {
     deletions: bool,
     /// At times the partition has fewer in-sync replicas than `min.insync.replicas`.
     shrinking_isr: bool,
-    /// Most holes overlap with the replication, and the faults begin with the first of them.
+    /// Most holes are filled without waiting for replication, and faults start with the first such
+    /// hole.
     overlap: bool,
 }
 
@@ -131,7 +133,7 @@ struct World {
     now: i64,
     poison: Option<i64>,
     log: Log,
-    /// The leader takes only batches with acks=1, and its high watermark stands still.
+    /// The leader accepts only batches with acks=1, and its high watermark does not advance.
     has_too_few_replicas: bool,
     connections: Vec<Connection>,
     writers: Vec<Writer>,
@@ -140,7 +142,8 @@ struct World {
     /// writer that saw it has failed.
     differed: bool,
     has_overlapped: bool,
-    /// A leader has lost its tail and has returned, unnoticed by a writer that overlapped.
+    /// A leader has lost its tail and was re-elected, unnoticed by a writer that did not wait for
+    /// replication.
     has_returned_in_overlap: bool,
 }
 
@@ -284,8 +287,8 @@ impl World {
                     });
                     return;
                 }
-                // One result for all: a refusal may be hidden behind a success, but not where there
-                // was one only.
+                // One result covers all markers, so a success may hide a rejection unless there was
+                // only one.
                 let answer = if refused && (single || self.rng.chance(50)) {
                     FillResponse::Error(INVALID_PRODUCER_EPOCH)
                 } else {
@@ -354,7 +357,7 @@ impl World {
         }
     }
 
-    /// A deposed leader answers the requests that wait for its followers with
+    /// A deposed leader fails the requests that are waiting for its followers with
     /// NOT_LEADER_OR_FOLLOWER.
     fn refuse_replicating(&mut self) {
         for request in self
@@ -372,8 +375,8 @@ impl World {
         }
     }
 
-    /// The broker looks for producers of which it has heard nothing new for a day. Where nothing is
-    /// on its way, a day may have gone by.
+    /// The broker expires producers that have been inactive for a day. If nothing is in flight, a
+    /// day may pass first.
     fn forget_producers(&mut self) {
         let idle = self
             .connections
@@ -387,8 +390,8 @@ impl World {
 
     // ---- connections and processes
 
-    /// The owner hears "lost" for all that is out; what the broker has not handled yet may still
-    /// come.
+    /// The writer gets `Lost` for every request in flight. Requests that the broker has not handled
+    /// yet may still arrive.
     fn lose_connection(&mut self, at: usize, late: bool) {
         self.connections[at].responses.clear();
         if !(late && self.rng.chance(60)) {
@@ -564,7 +567,7 @@ impl World {
         }
     }
 
-    /// Joins some of the batches behind `span` with it, up to the next hole.
+    /// Merges some of the following batches into `span`, up to the next hole.
     fn join(&mut self, span: &mut Span) {
         while span.batches < 10 && self.rng.chance(60) {
             let Some(Content::Record(_)) = self.expected(span.end_offset) else {
@@ -656,8 +659,8 @@ fn run(seed: u64, faults: Faults) -> World {
             world.source, world.log, world.writers
         )
     };
-    // A filler that arrives between the last look and the fence can overfill a hole; it is found,
-    // not prevented.
+    // A filler that arrives between the last read and the fence can overfill a hole. This is
+    // detected, not prevented.
     let overfill_possible = faults.holes && faults.late;
     while faults.overlap && !world.has_overlapped && !world.settled() {
         world.step(false);
@@ -699,7 +702,7 @@ fn run(seed: u64, faults: Faults) -> World {
             says(&world, "log goes beyond a refused batch")
         );
     }
-    // A last look by a new process: it finds what the running one could not see.
+    // A final check by a new process, which finds what the running one could not see.
     while world
         .connections
         .iter()
@@ -793,7 +796,7 @@ struct Counts {
     overlapped: u64,
 }
 
-/// Runs this weather's share of the schedules.
+/// Runs the schedules for one set of faults.
 fn schedules(name: &str, faults: Faults) -> Counts {
     let first: u64 = std::env::var("TRUEMIRROR_SEED")
         .ok()
@@ -824,7 +827,7 @@ const CALM: Faults = Faults {
     overlap: false,
 };
 
-/// Nothing of a dead connection is handled after the drain.
+/// No request of a dead connection is handled after the drain period.
 const PUNCTUAL: Faults = Faults {
     late: false,
     late_after_election: false,
@@ -832,22 +835,22 @@ const PUNCTUAL: Faults = Faults {
 };
 
 #[test]
-fn one_writer() {
+fn the_log_matches_the_source_with_one_writer() {
     schedules("one writer", CALM);
 }
 
 #[test]
-fn two_writers() {
+fn the_log_matches_the_source_with_two_writers() {
     schedules("two writers", Faults { writers: 2, ..CALM });
 }
 
 #[test]
-fn three_writers() {
+fn the_log_matches_the_source_with_three_writers() {
     schedules("three writers", Faults { writers: 3, ..CALM });
 }
 
 #[test]
-fn a_refused_batch() {
+fn the_log_never_advances_past_a_rejected_batch() {
     schedules(
         "a refused batch",
         Faults {
@@ -858,7 +861,7 @@ fn a_refused_batch() {
 }
 
 #[test]
-fn two_writers_and_a_refused_batch() {
+fn two_writers_never_advance_past_a_rejected_batch() {
     schedules(
         "two writers and a refused batch",
         Faults {
@@ -870,7 +873,7 @@ fn two_writers_and_a_refused_batch() {
 }
 
 #[test]
-fn a_foreign_writer() {
+fn a_record_from_another_producer_fails_the_partition() {
     schedules(
         "a foreign writer",
         Faults {
@@ -881,7 +884,7 @@ fn a_foreign_writer() {
 }
 
 #[test]
-fn holes() {
+fn the_log_matches_a_source_with_holes() {
     schedules(
         "holes",
         Faults {
@@ -892,7 +895,7 @@ fn holes() {
 }
 
 #[test]
-fn holes_and_leaders_that_return() {
+fn holes_are_filled_correctly_when_a_leader_is_reelected() {
     schedules(
         "holes and leaders that return",
         Faults {
@@ -904,7 +907,7 @@ fn holes_and_leaders_that_return() {
 }
 
 #[test]
-fn holes_and_too_few_replicas() {
+fn holes_are_filled_correctly_with_too_few_in_sync_replicas() {
     for returning_leaders in [false, true] {
         schedules(
             "holes and too few replicas",
@@ -919,7 +922,7 @@ fn holes_and_too_few_replicas() {
 }
 
 #[test]
-fn deletions_and_leaders_that_return() {
+fn the_log_matches_the_source_after_delete_records_and_reelections() {
     for holes in [false, true] {
         schedules(
             "deletions and leaders that return",
@@ -934,7 +937,7 @@ fn deletions_and_leaders_that_return() {
 }
 
 #[test]
-fn holes_and_late_requests() {
+fn late_requests_never_overfill_a_hole_undetected() {
     schedules(
         "holes and late requests",
         Faults {
@@ -946,7 +949,7 @@ fn holes_and_late_requests() {
 }
 
 #[test]
-fn old_records() {
+fn the_log_matches_the_source_when_the_producer_expires() {
     schedules(
         "old records",
         Faults {
@@ -957,7 +960,7 @@ fn old_records() {
 }
 
 #[test]
-fn old_records_and_holes() {
+fn holes_are_filled_correctly_when_the_producer_expires() {
     schedules(
         "old records and holes",
         Faults {

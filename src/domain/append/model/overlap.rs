@@ -1,10 +1,11 @@
-//! Shows why a transaction waits for the followers twice. It searches all orders of events for a
-//! writer that leaves out one wait or both, and so overlaps its requests with the replication. Must
-//! not use the append machine.
+//! Shows why mirroring a transaction waits for replication twice: before its records, and before
+//! the control batch (*filler*) that takes the offset of its marker. The tests search all event
+//! orders for a writer that skips one wait or both, so that its requests *overlap* with
+//! replication. They do not use the append machine.
 //!
-//! The writer has a better guard than a real one can have: at the moment of each request it knows
-//! the leader's epoch and log end, and whether its last request is decided. So no further read and
-//! no time limit of a real writer prevents a history that this search finds.
+//! This writer knows more than a real one can: when it sends a request, it knows the leader's epoch
+//! and log end offset, and whether its last request was handled. So no extra read or timeout could
+//! protect a real writer from a history that this search finds.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -23,7 +24,7 @@ fn source_at(offset: i64) -> Content {
     }
 }
 
-/// The requests that wait until the log in front of them is replicated.
+/// Which requests wait until the log before them is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Waiting {
     /// The usual rule of the append machine.
@@ -51,14 +52,14 @@ enum Fault {
     /// An appended control record gets REQUEST_TIMED_OUT or NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     /// perhaps after later batches.
     ErrorAfterAppend,
-    /// For some time the leader refuses control records, and takes batches with acks=1.
+    /// For some time the leader rejects control records, and accepts batches with acks=1.
     TooFewReplicas,
     /// Another broker leads. A request to the deposed leader never reaches its log.
     Election,
     /// The leader is deposed, loses its tail and leads again. Its connections stay open.
     ReturningLeader,
-    /// The process dies, or its connection does. Its request is lost, or arrives while the next
-    /// resume waits for the log end to stand still.
+    /// The process or its connection dies. Its request is lost, or arrives while the next resume
+    /// waits for the log end to stop moving.
     Kill,
 }
 
@@ -207,8 +208,8 @@ impl World {
     }
 }
 
-/// The shortest history after which the log differs from the source. No client can cut a log, so
-/// the partition is then FAILED at best. Each of the `faults` happens at most once.
+/// The shortest history after which the log differs from the source. No client can truncate a log,
+/// so the partition is then FAILED at best. Each of the `faults` happens at most once.
 fn shortest_damage(waiting: Waiting, faults: &[Fault]) -> Option<Vec<Event>> {
     let first = World {
         waiting,
@@ -251,13 +252,13 @@ const ALL_BUT_A_RETURNING_LEADER: [Fault; 4] = [
 ];
 
 #[test]
-fn both_waits_keep_the_copy_through_all_faults_together() {
+fn waiting_for_replication_keeps_the_log_identical_under_all_faults() {
     let faults = [&ALL_BUT_A_RETURNING_LEADER[..], &[Fault::ReturningLeader]].concat();
     assert_eq!(shortest_damage(Waiting::Both, &faults), None);
 }
 
 #[test]
-fn an_overlap_keeps_the_copy_while_no_leader_returns() {
+fn skipping_the_replication_wait_is_safe_unless_a_leader_is_reelected() {
     for waiting in Waiting::OVERLAPS {
         let damage = shortest_damage(waiting, &ALL_BUT_A_RETURNING_LEADER);
         assert_eq!(damage, None, "{waiting:?}");
@@ -295,7 +296,7 @@ fn a_batch_that_does_not_wait_takes_the_offset_of_a_lost_filler() {
     assert_eq!(damage.unwrap(), history);
 }
 
-/// The logs after each request that `log` takes next, with a low epoch and sequence.
+/// Each request with a low epoch and sequence that `log` would accept next, and the resulting log.
 fn continuations(log: &Log) -> Vec<(Request, Log)> {
     let mut continuations = Vec::new();
     for epoch in (0..4).map(ProducerEpoch) {

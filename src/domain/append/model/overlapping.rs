@@ -1,4 +1,6 @@
-//! The driver of overlapped fillers in the random schedules. Must not choose a fault of the broker.
+//! Extends the randomized tests of the append machine to *overlapped* fillers: control batches that
+//! fill empty offsets and are sent without waiting for replication. It plays the driver, which
+//! learns their outcome from the leader's log end offset, and checks that any damage is detected.
 
 use std::ops::Range;
 
@@ -9,7 +11,7 @@ use crate::append::unconfirmed::{TailFinding, judge_tail};
 use crate::append::{Effect, OverlappedFill};
 use crate::types::{LeaderEpoch, ProducerEpoch};
 
-/// Overlapped fillers, on a connection of their own.
+/// Overlapped fillers, sent on a dedicated connection.
 #[derive(Clone, Debug)]
 pub(super) struct SentFillers {
     pub(super) connection: usize,
@@ -47,7 +49,7 @@ impl World {
         Effect::None
     }
 
-    /// Reads the log end for the undecided fillers, or gives them up.
+    /// Reads the log end to learn the outcome of the pending fillers, or abandons them.
     pub(super) fn read_overlapped(&mut self, writer: usize) {
         let Some(sent) = self.writers[writer].undecided.clone() else {
             return;
@@ -85,8 +87,8 @@ impl World {
         }
     }
 
-    /// True if a new process would name `offset` from the log alone, and the writer does not count
-    /// it as replicated.
+    /// True if a new process would flag `offset` as unconfirmed from the log alone, and the writer
+    /// does not count it as replicated.
     pub(super) fn is_unconfirmed(&self, offset: i64) -> bool {
         let is_named = matches!(
             judge_tail(&self.log.newest_first()),
@@ -107,7 +109,7 @@ const OVERLAP: Faults = Faults {
 };
 
 #[test]
-fn an_overlap_fails_no_partition_unless_a_leader_returns() {
+fn overlapped_fillers_fail_no_partition_unless_a_leader_is_reelected() {
     let with_shrinking_logs = Faults {
         deletions: true,
         shrinking_isr: true,
@@ -125,7 +127,7 @@ fn an_overlap_fails_no_partition_unless_a_leader_returns() {
 }
 
 #[test]
-fn the_damage_of_a_returning_leader_is_always_found() {
+fn a_request_misplaced_by_a_reelected_leader_is_always_detected() {
     let faults = Faults {
         returning_leaders: true,
         ..OVERLAP
@@ -135,7 +137,7 @@ fn the_damage_of_a_returning_leader_is_always_found() {
 }
 
 #[test]
-fn late_requests_of_an_overlap_are_found() {
+fn damage_from_late_overlapped_requests_is_detected() {
     let counts = schedules(
         "an overlap and late requests",
         Faults {
