@@ -45,7 +45,7 @@ impl OldLog {
         self.start + record * self.stride
     }
 
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub const fn end(self) -> i64 {
         self.offset_of(self.records - 1) + 1
     }
@@ -56,9 +56,8 @@ pub const fn time_of(record: i64) -> i64 {
     1_700_000_000_000 + record * 1_000
 }
 
-/// Replaces the logs of these topics, and restarts the only broker of the cluster for it. Even
-/// partitions get batches of three records, with the holes inside. Odd partitions get a batch for
-/// each record.
+/// Replaces the logs of these topics, which restarts the cluster's only broker. Even partitions get
+/// batches of three records, with the holes inside. Odd partitions get one batch per record.
 pub async fn age(cluster: &KafkaCluster, topics: &[(&str, OldLog)]) {
     let data = cluster.broker_log_dir(1);
     let mut logs = Vec::new();

@@ -1,4 +1,5 @@
-//! Opens a page in Chromium. Must not know the status.
+//! Renders a page in headless Chromium and extracts text from its DOM, for the tests of the status
+//! page.
 
 use std::os::unix::fs::MetadataExt;
 use std::process::Stdio;
@@ -11,12 +12,12 @@ use tokio::time::timeout;
 /// The flag for a narrow window.
 pub const PHONE: &str = "--window-size=500,900";
 
-/// The document that Chromium makes of a page, after some seconds of the page's own time.
+/// The DOM of a page after five seconds of virtual time.
 pub async fn document(url: &str) -> String {
     document_with(url, &[]).await
 }
 
-/// The same with further flags of Chromium.
+/// The same with additional Chromium flags.
 pub async fn document_with(url: &str, flags: &[&str]) -> String {
     let profile = tempfile::tempdir().unwrap();
     let mut chromium = Command::new("chromium");
@@ -55,7 +56,7 @@ pub fn shown(document: &str) -> String {
     tag.replace_all(body, "").into_owned()
 }
 
-/// The commands that the page offers for a paste, in their order.
+/// The commands that the page offers for copying, in order.
 pub fn commands(document: &str) -> Vec<String> {
     let command = Regex::new(r#"<code class="command">(.*?)</code>"#).unwrap();
     let found = command.captures_iter(document);

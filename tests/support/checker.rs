@@ -1,5 +1,5 @@
-//! The independent judge: reads source and destination wholly with librdkafka consumers and
-//! compares what consumers see. It knows nothing of how the mirror works.
+//! An independent check that a topic was mirrored correctly: it reads source and destination in
+//! full with librdkafka consumers, and compares what they see. It shares no code with the mirror.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, HashSet};
@@ -17,23 +17,23 @@ use super::HANG;
 /// The rules of the comparison, and the deadline for reading.
 #[derive(Debug, Clone)]
 pub struct CheckOptions {
-    /// For reading everything, on all sides at once.
+    /// The timeout for reading everything, on all sides at once.
     pub deadline: Duration,
     /// The expected timestamp type at the destination.
     pub timestamp_type: TimestampType,
-    /// Compaction runs on both sides at its own times: a record may be missing on one side if that
-    /// side holds a later record of its key, or if it is a tombstone, or was deleted by one that
-    /// the other side still holds.
+    /// Compaction runs at different times on both sides. So a record may be missing on one side if
+    /// that side has a later record with its key, or if it is a tombstone, or was deleted by a
+    /// tombstone that the other side still has.
     pub compacted: bool,
-    /// The source did not keep its deletions until they were copied: the deleted records may still
-    /// be at the destination.
+    /// The source removed tombstones before they were mirrored, so the deleted records may still be
+    /// on the destination.
     pub missed_deletions: bool,
     /// Compare where the logs begin.
     pub log_start: bool,
     /// Compare where the logs end: the source's last stable offset against the destination's high
     /// watermark.
     pub log_end: bool,
-    /// Differences to report at most, over all.
+    /// The maximum total number of differences to report.
     pub differences: usize,
     /// librdkafka settings for the source side, for example security.
     pub source_config: Vec<(String, String)>,
@@ -73,7 +73,7 @@ pub struct CheckReport {
     pub partitions: usize,
     /// Records that a read_committed consumer of the source sees.
     pub records: usize,
-    /// The first differences, in words; empty when equal.
+    /// Descriptions of the first differences; empty if both sides are equal.
     pub differences: Vec<String>,
 }
 
@@ -195,7 +195,7 @@ async fn compare_topic(
             let Some((offset, reason)) = differing else {
                 continue;
             };
-            // The second look, at the one record, for words instead of hashes.
+            // Rereads the one record, to describe it instead of showing hashes.
             let left = from.clone();
             let right = (*side).clone();
             let partition = *partition;
@@ -288,8 +288,8 @@ fn first_difference(
     }
 }
 
-/// Whether the cleaner of a side may have removed a record that the other side holds, going by what
-/// both still hold.
+/// Whether one side's log cleaner may have removed a record that the other side has, judging by
+/// what both still have.
 fn may_be_gone(record: &Digest, holds: &[Digest], lacks: &[Digest]) -> bool {
     let later = |side: &'_ [Digest], fits: fn(&Digest) -> bool| {
         side.iter()
@@ -339,7 +339,7 @@ impl Side {
         config.create().unwrap()
     }
 
-    /// The ends, asked again while a broker says that it is not the leader or is away. Blocks;
+    /// The start and end offsets, retried while a broker is not the leader or is down. Blocks;
     /// panics at the deadline.
     fn ends_within(
         &self,
@@ -406,7 +406,7 @@ impl Side {
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     unfinished.remove(&partition);
                 }
-                // A broker that is away for a moment; the deadline bounds it.
+                // A broker is briefly unavailable; the deadline limits the wait.
                 Some(Err(_)) | None => {}
             }
         }
@@ -424,7 +424,7 @@ impl Side {
         Seen { ends, records }
     }
 
-    /// The record at an offset, in words.
+    /// A description of the record at an offset.
     fn look_at(&self, partition: i32, offset: i64) -> String {
         let consumer = self.consumer();
         let mut assignment = TopicPartitionList::new();

@@ -1,5 +1,5 @@
-//! One request to one broker, by the `kafka-protocol` crate: for admin calls that librdkafka lacks.
-//! Answers are bound by a deadline; nothing is retried here.
+//! Sends one request to one broker with the `kafka-protocol` crate, for the admin calls that
+//! librdkafka lacks. Nothing is retried here.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Sends `request` over a connection of its own and returns the answer, or why there is none.
+/// Sends `request` over a new connection, and returns the response or why there is none.
 pub async fn call<R: Request>(
     broker: SocketAddr,
     version: i16,
@@ -32,7 +32,7 @@ pub async fn call<R: Request>(
     }
 }
 
-/// Sends `request` over an open connection, and reads the answer. The caller sets a deadline.
+/// Sends `request` over an open connection, and reads the response. The caller sets a deadline.
 pub async fn exchange<R: Request>(
     connection: &mut TcpStream,
     version: i16,

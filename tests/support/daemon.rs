@@ -1,5 +1,5 @@
-//! The truemirror daemon as a process: configuration, log, signals, and what its HTTP interface
-//! says.
+//! Runs the truemirror daemon as a child process in a test. It builds configurations, captures the
+//! log, sends signals, and queries the status and metrics over HTTP.
 
 use std::hash::{Hash, Hasher};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -30,13 +30,13 @@ pub struct Daemon {
     followers: Vec<JoinHandle<()>>,
 }
 
-/// The configuration of one that shares the work under this name. `more` are further lines of its
-/// group.
+/// The configuration of a process that joins the group under this name. `more` are additional lines
+/// for `[group]`.
 pub fn member(config: &str, name: &str, more: &str) -> String {
     config.set("group.member_id", name).set_lines("group", more)
 }
 
-/// The configuration of one that stands beside this broker of the destination.
+/// The configuration of a process that runs on the host of this destination broker.
 pub fn beside(config: &str, broker_id: i32) -> String {
     config.set("destination.broker_id", i64::from(broker_id))
 }
@@ -50,7 +50,7 @@ pub fn with_state_topic(config: &str, name: &str) -> String {
 /// (`group.min.session.timeout.ms`).
 pub const SHORT_SESSION: &str = "session_timeout = \"6s\"";
 
-/// A `[[mirror]]` table; one more is put behind [`config`].
+/// A `[[mirror]]` table, which can be appended to [`config`].
 pub fn another_mirror(name: &str, source: &str, topics: &[&str]) -> String {
     let source = list(source.split(','));
     let topics = list(topics.iter().copied());
@@ -84,10 +84,9 @@ pub fn verified(config: &str) -> String {
     config.unset("verify.enabled").set("verify.interval", "1s")
 }
 
-/// The usual configuration: one mirror of `topics` (a TOML list of patterns is made of them), all
-/// ports chosen by the kernel, and short intervals. `extra` is TOML that comes behind, for example
-/// another table. On a shared cluster it selects only the test's own groups, unless `extra` selects
-/// others.
+/// The usual configuration: one mirror of `topics`, all ports chosen by the kernel, and short
+/// intervals. `extra` is TOML to append, for example another table. On a shared cluster it selects
+/// only the test's own groups, unless `extra` selects others.
 pub fn config(source: &str, destination: &str, topics: &[&str], extra: &str) -> String {
     let file = format!(
         r#"[destination]
@@ -126,8 +125,8 @@ max = "1s"
     file
 }
 
-/// The state topic of daemons that mirror these topics: many share a cluster in the tests, and
-/// their states must not meet.
+/// The state topic of daemons that mirror these topics. Many daemons share a cluster in the tests,
+/// and their states must stay separate.
 pub fn state_topic(topics: &[&str]) -> String {
     let mut hasher = std::hash::DefaultHasher::new();
     topics.hash(&mut hasher);
@@ -169,8 +168,8 @@ impl Daemon {
         daemon
     }
 
-    /// Starts it again after [`Self::kill`] or [`Self::terminate`], with the same configuration;
-    /// the log goes on.
+    /// Starts it again after [`Self::kill`] or [`Self::terminate`], with the same configuration.
+    /// The log is continued.
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "the daemon runs already");
         self.launch(&program());
@@ -223,9 +222,8 @@ impl Daemon {
         );
     }
 
-    /// Warnings and errors so far, but for those that are said with reason of a cluster that has
-    /// just started and has no coordinator of groups yet, and of brokers and processes that stand
-    /// still for seconds, as those of a busy machine do.
+    /// The warnings and errors so far, except those that are expected while a new cluster has no
+    /// group coordinator yet, or when brokers and processes stall for seconds on a busy machine.
     pub fn warnings(&self) -> Vec<String> {
         const WITH_REASON: [&str; 3] = [
             "cannot join the group",
@@ -238,19 +236,19 @@ impl Daemon {
         lines
     }
 
-    /// Ends it as a power cut would (SIGKILL).
+    /// Kills it without a chance to clean up (SIGKILL).
     pub fn kill(&mut self) {
         process::kill_and_reap(&mut self.child.take().expect("the daemon runs"));
         self.read_to_the_end();
     }
 
-    /// Sends SIGTERM and waits for the end of the daemon.
+    /// Sends SIGTERM and waits until the daemon exits.
     pub async fn terminate(&mut self) -> ExitStatus {
         process::signal(self.pid().expect("the daemon runs"), "TERM");
         self.wait_for_exit().await
     }
 
-    /// Waits for an end of its own accord.
+    /// Waits until it exits, without sending a signal.
     pub async fn wait_for_exit(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("the daemon runs");
         let ended = process::wait_for_exit(&mut child).await;
@@ -259,7 +257,7 @@ impl Daemon {
         ended.unwrap_or_else(|| panic!("the daemon did not end within {HANG:?}"))
     }
 
-    /// Of a process that has ended all lines are in the log after this.
+    /// Waits until all output of the exited process is in the log.
     fn read_to_the_end(&mut self) {
         for follower in self.followers.drain(..) {
             let _what_it_read_is_there = follower.join();
@@ -304,7 +302,8 @@ impl Daemon {
         Ok((code, body))
     }
 
-    /// GET of a path with more headers, each with its line end: the answer's head and body.
+    /// GET of a path with additional headers, each with its line ending. Returns the response's
+    /// head and body.
     pub async fn get_as(&mut self, headers: &str, path: &str) -> Result<(String, String), String> {
         let address = self.http_addr().await;
         let headers = headers.to_owned();
@@ -330,7 +329,8 @@ impl Daemon {
         }
     }
 
-    /// The value of one series: the name and all given labels fit. Panics when none or several fit.
+    /// The value of the series that matches the name and all given labels. Panics if none or
+    /// several match.
     pub async fn metric(&mut self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let text = self.metrics().await.unwrap();
         let found = series(&text, name, labels);
@@ -340,7 +340,7 @@ impl Daemon {
         }
     }
 
-    /// Waits until the only series that fits has this value. Gauges are renewed later than the
+    /// Waits until the only matching series has this value. Gauges are updated later than the
     /// status and the log.
     pub async fn wait_metric(&mut self, name: &str, labels: &[(&str, &str)], wanted: f64) {
         eventually!(
@@ -350,7 +350,7 @@ impl Daemon {
         );
     }
 
-    /// The sum of all series that fit, 0 when there are none.
+    /// The sum of all matching series, 0 if there are none.
     pub async fn metric_sum(&mut self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let text = self.metrics().await.unwrap();
         series(&text, name, labels).iter().sum()
@@ -373,7 +373,7 @@ impl Daemon {
         self.directory.as_ref().expect("taken by drop only").path()
     }
 
-    /// Panics with the end of the log when it has ended by itself.
+    /// Panics with the end of the log if the daemon has exited unexpectedly.
     fn assert_alive(&mut self) {
         let Some(child) = &mut self.child else {
             panic!("the daemon does not run");
@@ -481,7 +481,8 @@ fn has_label(line: &str, key: &str, value: &str) -> bool {
     })
 }
 
-/// Head and body; HTTP/1.0, so that the answer is neither chunked nor kept alive.
+/// Returns the head and the body. Uses HTTP/1.0, so that the response is neither chunked nor kept
+/// alive.
 pub fn get(address: SocketAddr, headers: &str, path: &str) -> std::io::Result<(String, String)> {
     let wait = Duration::from_secs(30);
     let mut connection = TcpStream::connect_timeout(&address, wait)?;
@@ -501,8 +502,8 @@ pub fn get(address: SocketAddr, headers: &str, path: &str) -> std::io::Result<(S
 
 const START_MARK: &str = "---- start";
 
-/// The environment of a daemon that keeps the log line of each partition: any level `debug` ends
-/// the counting of bursts.
+/// The environment of a daemon that logs a line for each partition: any `debug` level disables the
+/// summarizing of bursts.
 pub const ALL_LINES: &[(&str, &str)] = &[("RUST_LOG", "info,tests=debug")];
 
 /// For a check that the program has not printed a code, a log field or a phrase. Fails if the

@@ -1,6 +1,6 @@
-//! Where logs begin and end, asked of their leaders in two requests each: tests ask all the time
-//! while they wait, and a consumer for every look costs the brokers a hundred times as much.
-//! Whether both sides are equal is for [`checker`](super::checker) to say.
+//! Reads log start and end offsets with two ListOffsets requests per leader. Tests poll these
+//! constantly, and creating a consumer each time would cost the brokers a hundred times as much.
+//! [`checker`](super::checker) compares the records themselves.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,9 +20,9 @@ const WAIT: Duration = Duration::from_secs(5);
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-/// Log start and end by partition, as a consumer of an isolation level sees them; with
-/// "read_committed" the end is the last stable offset. Waits while a broker is away or a partition
-/// has no leader. Only for listeners without TLS and login.
+/// Log start and end by partition, as a consumer with this isolation level sees them; with
+/// "read_committed" the end is the last stable offset. Waits while a broker is down or a partition
+/// has no leader. Only for listeners without TLS and authentication.
 pub async fn ends(bootstrap: &str, topic: &str, isolation: &str) -> BTreeMap<i32, (i64, i64)> {
     let what = format!("the ends of {topic} at {bootstrap}");
     poll_until(&what, async || look(bootstrap, topic, isolation).await).await
@@ -45,7 +45,7 @@ pub async fn wait_for_same_end(source: &str, destination: &str, topics: &[&str])
     }
 }
 
-/// The same at this moment, or why a partition has no end now.
+/// Like `ends`, but makes one attempt, and returns the error if it fails.
 pub async fn look(
     bootstrap: &str,
     topic: &str,

@@ -1,5 +1,5 @@
-//! A broker that a test scripts: real TCP on a free port of the loopback, real frames, responses
-//! from a closure. Must not depend on a specific test.
+//! A fake broker that a test scripts. It accepts real TCP connections on a free loopback port, and
+//! a closure supplies the response to each request.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,12 +19,12 @@ use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{RequestHeader, SegmentedFrame, encode_response};
 use truemirror_wire::schema::Request;
 
-/// One request as it came.
+/// A request as it was received.
 #[derive(Debug)]
 pub(crate) struct Asked {
     /// Its header.
     pub(crate) header: RequestHeader,
-    /// The bytes behind the header's shared part.
+    /// The bytes after the common part of the header.
     pub(crate) rest: Bytes,
 }
 
@@ -47,7 +47,7 @@ impl Asked {
         Reply::Bytes(flat(frame.unwrap()))
     }
 
-    /// The frame that answers it with these bytes behind the correlation id.
+    /// A response frame with these bytes after the correlation id.
     pub(crate) fn answer_raw(&self, body: &[u8]) -> Reply {
         let mut frame = i32::try_from(body.len() + 4)
             .unwrap()
@@ -64,19 +64,19 @@ impl Asked {
 pub(crate) enum Reply {
     /// These bytes are sent.
     Bytes(Bytes),
-    /// Nothing, and the connection stays.
+    /// Nothing is sent, and the connection stays open.
     Silence,
     /// The connection is closed.
     Close,
 }
 
-/// One frame as one piece.
+/// A frame as one contiguous buffer.
 pub(crate) fn flat(mut frame: SegmentedFrame) -> Bytes {
     let length = frame.len();
     frame.copy_to_bytes(length)
 }
 
-/// The answer to ApiVersions of a broker that knows every version we speak.
+/// The ApiVersions response of a broker that supports every version we use.
 pub(crate) fn all_versions() -> ApiVersionsResponse {
     let api_keys = (0..100).map(|api_key| ApiVersion {
         api_key,
@@ -89,7 +89,7 @@ pub(crate) fn all_versions() -> ApiVersionsResponse {
     }
 }
 
-/// Serves one stream: ApiVersions is answered with [`all_versions`] unless `reply` wants it.
+/// Serves one stream. ApiVersions is answered with [`all_versions`] unless `reply` handles it.
 pub(crate) async fn serve<S, F>(mut stream: S, mut reply: F)
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -128,7 +128,7 @@ where
     }
 }
 
-/// A closure that answers requests; `None` is the default answer.
+/// A closure that responds to requests; `None` selects the default behavior.
 pub(crate) type Script = Box<dyn FnMut(&Asked) -> Option<Reply> + Send>;
 
 /// A broker on a port of its own. Ends when it is dropped.
@@ -173,8 +173,8 @@ impl FakeBroker {
     }
 }
 
-/// An answer to Metadata with these brokers and one topic whose partitions are led as listed, in
-/// epoch 1.
+/// A Metadata response with these brokers and one topic whose partitions have the listed leaders,
+/// in epoch 1.
 pub(crate) fn metadata(
     cluster_id: &str,
     brokers: &[(i32, SocketAddr)],
@@ -202,7 +202,7 @@ pub(crate) fn metadata(
         .with_topics(vec![topic])
 }
 
-/// The answer to Metadata that `asked` is, or `None` if it is something else.
+/// Replies with `response` if `asked` is a Metadata request, and returns `None` otherwise.
 pub(crate) fn answer_metadata(asked: &Asked, response: &MetadataResponse) -> Option<Reply> {
     asked
         .is::<MetadataRequest>()

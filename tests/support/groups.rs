@@ -1,5 +1,5 @@
-//! Reads and commits offsets of consumer groups, and runs group members. Uses another
-//! implementation than the product's.
+//! Test helpers that read and commit the offsets of consumer groups and share groups, and run group
+//! members. They use librdkafka and `kafka-protocol`, not truemirror's own client.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,8 +35,8 @@ fn group_id(group: &str) -> GroupId {
     GroupId(StrBytes::from_string(group.into()))
 }
 
-/// Commits offsets, given by topic, partition and offset, for a group without members, with these
-/// words beside each.
+/// Commits offsets, given by topic, partition and offset, for a group without members. `words` is
+/// the metadata string of each.
 pub async fn commit(
     cluster: &KafkaCluster,
     group: &str,
@@ -55,7 +55,7 @@ pub async fn commit(
     let request = OffsetCommitRequest::default()
         .with_group_id(group_id(group))
         .with_topics(topics.collect());
-    // Until the coordinator has read what it coordinates.
+    // Retries until the coordinator has loaded its groups.
     poll_until("offsets are committed", async || {
         let broker = cluster.internal_address(coordinator(cluster, group).await);
         let answer = client::call(broker, 8, &request, Duration::from_secs(15)).await?;
@@ -111,7 +111,7 @@ pub async fn committed(
             for partition in topic.partitions {
                 let words = partition.metadata.unwrap_or_default().to_string();
                 let place = (topic.name.to_string(), partition.partition_index);
-                // -1: without one, since those of two clusters have nothing to do with each other.
+                // The leader epoch is left out, because the epochs of two clusters are unrelated.
                 all.insert(place, (partition.committed_offset, words));
             }
         }
@@ -141,8 +141,8 @@ pub async fn wait_offset(cluster: &KafkaCluster, group: &str, topic: &str, wante
     );
 }
 
-/// A member of a group that reads a topic, of the classic protocol or the newer one ("consumer"),
-/// which has its partitions when this returns. It lives as long as it is polled now and then.
+/// Starts a group member that subscribes to a topic, with the "classic" or the "consumer" protocol,
+/// and waits for its assignment. It stays a member as long as it is polled occasionally.
 pub async fn member(
     cluster: &KafkaCluster,
     group: &str,
@@ -169,7 +169,7 @@ pub async fn member(
     consumer
 }
 
-/// A member commits an offset of partition 0, as soon as it may: not while its group settles.
+/// Commits an offset of partition 0 as this member, retrying while its group rebalances.
 pub async fn commit_as(member: &BaseConsumer, topic: &str, offset: i64) {
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, 0, Offset::Offset(offset))
@@ -184,8 +184,7 @@ pub async fn commit_as(member: &BaseConsumer, topic: &str, offset: i64) {
     .await;
 }
 
-/// A member of a share group joins, so that there is one with a position in the topic, and leaves
-/// it again.
+/// Creates a share group with a position in the topic: a member joins and leaves again.
 pub async fn share_group(cluster: &KafkaCluster, group: &str, topic: &str) {
     const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
     let beat = |member_epoch: i32| {
@@ -227,8 +226,7 @@ pub async fn set_share_offset(cluster: &KafkaCluster, group: &str, topic: &str, 
     .await;
 }
 
-/// Where a share group begins to read partition 0; what the broker answers instead, if it does not
-/// know.
+/// The start offset of a share group in partition 0, or the broker's response if there is none.
 pub async fn share_offset(cluster: &KafkaCluster, group: &str, topic: &str) -> Result<i64, String> {
     let asked = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(group_id(group))
@@ -252,8 +250,8 @@ pub async fn wait_share_offset(cluster: &KafkaCluster, group: &str, topic: &str,
     );
 }
 
-/// A member of a share group takes the available records of partition 0, accepts those in
-/// `accepted`, and releases the others. Returns the offset of the first record that it has got.
+/// A member of a share group acquires the available records of partition 0, accepts those in
+/// `accepted`, and releases the others. Returns the offset of the first record that it received.
 pub async fn accept_jobs(
     cluster: &KafkaCluster,
     group: &str,

@@ -1,9 +1,8 @@
-//! Real Kafka clusters (KRaft) on loopback: start, kill, pause, stop, start again, move leaders,
-//! admin calls.
+//! Runs real Kafka clusters (KRaft) on loopback for tests. Nodes can be killed, paused, stopped and
+//! restarted, and there are helpers for admin calls and for moving leaders.
 //!
-//! Every node has a listener `INTERNAL`, plain and never behind a proxy, for the brokers among
-//! themselves and for the harness; and a listener `CLIENT`, which the code under test sees, behind
-//! a proxy if asked for.
+//! Every node has a plaintext listener `INTERNAL`, which is never proxied, for inter-broker traffic
+//! and for the harness. The code under test uses the listener `CLIENT`, optionally through a proxy.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -43,7 +42,7 @@ use super::{HANG, client, poll_until, process, started_once};
 /// Node id of the first controller that has a process of its own, or of ZooKeeper.
 pub const CONTROLLER_ID: i32 = 100;
 
-/// The error code of a controller that is slow; what was asked for may have been done.
+/// The error code of a slow controller. The request may still have been applied.
 pub const REQUEST_TIMED_OUT: i16 = 7;
 
 /// The default `retention.ms` of the usual source and the usual destination.
@@ -69,20 +68,20 @@ pub struct ClusterOptions {
     pub release_version: Option<&'static str>,
     /// The separate controller is a ZooKeeper, as Kafka before 4.0 may have it.
     pub zookeeper: bool,
-    /// Added to every node's server.properties; the last word.
+    /// Added to every node's server.properties, overriding all other settings.
     pub server_properties: Vec<(String, String)>,
     /// For example `4.4.0`.
     pub kafka_version: String,
     /// Clients reach each broker through a proxy only (see [`KafkaCluster::proxy`]).
     pub proxied: bool,
-    /// Security protocol of the clients' listener; keys and users come by `server_properties`.
+    /// The security protocol of the client listener. Keys and users are set in `server_properties`.
     pub client_protocol: String,
     /// Brokers have a third listener, see [`KafkaCluster::application_bootstrap`].
     pub application_listener: bool,
     /// Heap of a broker.
     pub heap_mib: u32,
     pub java_options: Vec<String>,
-    /// Further entries of the class path.
+    /// Additional class path entries.
     pub plugins: Vec<PathBuf>,
     /// [`KafkaCluster::create_topic`] sets these configs, unless the test chooses other values.
     pub topic_overrides: &'static [(&'static str, &'static str)],
@@ -118,8 +117,8 @@ impl ClusterOptions {
             separate_controller: true,
             ..Self::new(name)
         }
-        // Also of the groups' own topic, or a killed broker takes the group along that shares the
-        // work.
+        // Replicates `__consumer_offsets` too, or killing a broker would take down truemirror's own
+        // group.
         .with("offsets.topic.replication.factor", "3")
     }
 
@@ -146,7 +145,7 @@ impl ClusterOptions {
 
     /// The broker defaults of the usual destination. Each of them differs from that of the source.
     pub fn with_destination_defaults(mut self) -> Self {
-        // A test that builds a log here by hand needs its batches as it has produced them. The
+        // A test that builds a log here manually needs its batches to stay as it produced them. The
         // topics that truemirror creates get the defaults.
         self.topic_overrides = &[
             ("compression.type", "producer"),
@@ -229,8 +228,8 @@ struct Node {
 impl KafkaCluster {
     /// Starts a cluster and waits until all brokers know each other.
     pub async fn start(options: ClusterOptions) -> Self {
-        // A dozen virtual machines that start at once take minutes for it on two slow cores, and so
-        // does all else.
+        // Starting a dozen JVMs at once takes minutes on two slow cores, and slows down everything
+        // else.
         static AT_ONCE: Semaphore = Semaphore::const_new(2);
         let _turn = AT_ONCE.acquire().await.unwrap();
         let begin = Instant::now();
@@ -320,8 +319,8 @@ impl KafkaCluster {
         servers.collect::<Vec<_>>().join(",")
     }
 
-    /// The same brokers on their listeners `APPLICATION`: `SASL_PLAINTEXT`, never behind a proxy.
-    /// ACLs apply to their clients, while every client of the internal listener is a super user.
+    /// The same brokers on their `APPLICATION` listeners: `SASL_PLAINTEXT`, never proxied. ACLs
+    /// apply to their clients, while every client of the internal listener is a superuser.
     /// librdkafka is built without TLS, so it cannot use a secured `CLIENT`.
     pub fn application_bootstrap(&self) -> String {
         assert!(self.options.application_listener);
@@ -360,7 +359,7 @@ impl KafkaCluster {
         (first..).zip(addresses).collect()
     }
 
-    /// Where the logs of its processes and the data lie.
+    /// The directory with the logs of its processes and their data.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -404,7 +403,7 @@ impl KafkaCluster {
             .handle()
     }
 
-    /// Ends a node as a power cut would (SIGKILL).
+    /// Kills a node without a chance to clean up (SIGKILL).
     pub fn kill(&self, id: i32) {
         let mut nodes = self.nodes();
         let node = nodes.get_mut(&id).expect("a node of this cluster");
@@ -413,7 +412,7 @@ impl KafkaCluster {
         process::kill_and_reap(&mut child);
     }
 
-    /// Stops a node in its tracks (SIGSTOP); its connections stay open and mute.
+    /// Freezes a node (SIGSTOP). Its connections stay open, but it does not respond.
     pub fn pause(&self, id: i32) {
         self.nodes().get_mut(&id).unwrap().paused = true;
         process::signal(self.pid(id).expect("the node runs"), "STOP");
@@ -428,13 +427,13 @@ impl KafkaCluster {
         }
     }
 
-    /// Lets a paused node go on (SIGCONT).
+    /// Resumes a paused node (SIGCONT).
     pub fn resume(&self, id: i32) {
         process::signal(self.pid(id).expect("the node runs"), "CONT");
         self.nodes().get_mut(&id).unwrap().paused = false;
     }
 
-    /// Lets every paused node go on.
+    /// Resumes all paused nodes.
     pub fn resume_all(&self) {
         let paused: Vec<i32> = {
             let nodes = self.nodes();
@@ -446,7 +445,7 @@ impl KafkaCluster {
         }
     }
 
-    /// Stops a node in an orderly way (SIGTERM, controlled shutdown) and waits for its end.
+    /// Stops a node with a controlled shutdown (SIGTERM), and waits until it exits.
     pub async fn stop(&self, id: i32) {
         let mut child = self
             .nodes()
@@ -514,9 +513,9 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Waits until the controller takes every broker for alive. It may have missed the heartbeats
-    /// of brokers that were frozen, and says so a moment after they go on: only a new replica on
-    /// each of them proves that this is over.
+    /// Waits until the controller has unfenced every broker. It may have missed the heartbeats of
+    /// frozen brokers, and fences them a moment after they resume. Only a new replica on each of
+    /// them proves that this is over.
     pub async fn wait_unfenced(&self) {
         self.wait_ready().await;
         let all = i16::try_from(self.options.brokers).unwrap();
@@ -551,11 +550,11 @@ impl KafkaCluster {
             let result = &answer.topics[0];
             let words = format!("error {} {:?}", result.error_code, result.error_message);
             match result.error_code {
-                // 36 (TOPIC_ALREADY_EXISTS) may be the echo of our own request whose answer was
-                // lost.
+                // 36 (TOPIC_ALREADY_EXISTS) may result from our own earlier request, whose response
+                // was lost.
                 0 | 36 => Ok(()),
-                // 38 (INVALID_REPLICATION_FACTOR): a broker that is slow has no replicas for a
-                // moment.
+                // 38 (INVALID_REPLICATION_FACTOR): a slow broker is briefly unavailable for
+                // replicas.
                 REQUEST_TIMED_OUT | 38 => Err(words),
                 _ => panic!("create {name}: {words}"),
             }
@@ -564,8 +563,9 @@ impl KafkaCluster {
         self.wait_led(name, partitions).await;
     }
 
-    /// Waits until every running broker shows so many partitions with leaders, and these lead: a
-    /// broker shows itself as the leader a moment before it is one, and refuses until then.
+    /// Waits until every running broker shows this many partitions with leaders, and those leaders
+    /// accept requests. A broker reports itself as the leader a moment before it is one, and
+    /// rejects requests until then.
     pub async fn wait_led(&self, topic: &str, partitions: i32) {
         poll_until("topic has leaders everywhere", async || {
             let mut seen = BTreeMap::new();
@@ -580,7 +580,8 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Asks every leader that runs for the ends of its partitions, which only a leader tells.
+    /// Asks every running leader for the end offsets of its partitions, which only a leader
+    /// returns.
     async fn leaders_answer(
         &self,
         topic: &str,
@@ -615,8 +616,8 @@ impl KafkaCluster {
         Ok(())
     }
 
-    /// Deletes a topic and waits until no running broker shows it. Another one of its name may be
-    /// there by then.
+    /// Deletes a topic and waits until no running broker shows it. A new topic with its name may
+    /// exist by then.
     pub async fn delete_topic(&self, name: &str) {
         let deleted = poll_until("topic id", async || {
             self.topic_id_seen_by(self.any_broker()?, name).await
@@ -629,8 +630,8 @@ impl KafkaCluster {
         poll_until("topic is deleted", async || {
             let answer = self.admin(6, &request).await;
             match answer.responses[0].error_code {
-                // 3 (UNKNOWN_TOPIC_OR_PARTITION) may be the echo of our own request whose answer
-                // was lost.
+                // 3 (UNKNOWN_TOPIC_OR_PARTITION) may result from our own earlier request, whose
+                // response was lost.
                 0 | 3 => Ok(()),
                 REQUEST_TIMED_OUT => Err("it timed out".to_owned()),
                 code => panic!("delete {name}: error {code}"),
@@ -673,8 +674,7 @@ impl KafkaCluster {
         .await;
     }
 
-    /// The same for configs that somebody may put back before anybody has seen them: waits for
-    /// nothing.
+    /// The same without waiting, for configs that truemirror may revert before a broker shows them.
     pub async fn ask_config(&self, of: &ConfigOf, entries: &[(&str, Option<&str>)]) {
         let configs = entries.iter().map(|(key, value)| {
             AlterableConfig::default()
@@ -700,7 +700,7 @@ impl KafkaCluster {
         .await;
     }
 
-    /// All configs in force, defaults included.
+    /// All effective configs, including defaults.
     pub async fn describe_config(&self, of: &ConfigOf) -> BTreeMap<String, String> {
         poll_until("describe configs", async || {
             let broker = match of {
@@ -842,14 +842,15 @@ impl KafkaCluster {
         printed
     }
 
-    /// Starts a tool and lets it run. Returns its process and the file with its output.
+    /// Starts a tool in the background. Returns its process and the file with its output.
     pub fn start_tool(&self, class: &str, args: &[&str]) -> (Child, PathBuf) {
         let out = self.directory.join(format!("tool-{}.log", random_uuid()));
         let child = process::spawn_logged("java", &self.installation.tool_args(class, args), &out);
         (child, out)
     }
 
-    /// Makes Kafka's own scripts of this version in a directory, by name and class.
+    /// Writes wrapper scripts for this version's Kafka tools into a directory, given by name and
+    /// class.
     pub fn write_scripts(&self, directory: &Path, scripts: &[(&str, &str)]) {
         for (name, class) in scripts {
             let words = self.installation.tool_args(class, &[]);
@@ -863,8 +864,8 @@ impl KafkaCluster {
         }
     }
 
-    /// Sends an admin request to any running broker until one answers (KRaft brokers forward to the
-    /// controller).
+    /// Sends an admin request to any running broker until one responds (KRaft brokers forward to
+    /// the controller).
     pub async fn admin<R: Request>(&self, version: i16, request: &R) -> R::Response {
         poll_until("admin call", async || {
             let broker = self.internal_address(self.any_broker()?);
@@ -952,7 +953,7 @@ impl KafkaCluster {
         Ok(views.collect())
     }
 
-    /// The id of a topic, in words; `None` if a broker shows none of that name.
+    /// The id of a topic as text; `None` if the broker has no topic of that name.
     async fn topic_id_seen_by(&self, id: i32, topic: &str) -> Result<Option<String>, String> {
         let metadata = self.metadata_of(id, &[topic]).await?;
         let found = metadata.topics.first().ok_or("no topic in the answer")?;
@@ -1185,13 +1186,13 @@ pub fn is_shared(bootstrap: &str) -> bool {
     })
 }
 
-/// One source and one destination of one broker each, started once per test process and shared by
-/// all its tests, on whatever runtime they run. Tests use topic names of their own (see [`unique`])
-/// and break nothing.
+/// One source and one destination with one broker each, started once per test process and shared by
+/// all its tests, whatever runtime they run on. Tests must use their own topic names (see
+/// [`unique`]), and must not disrupt the clusters.
 pub async fn shared_pair() -> (&'static KafkaCluster, &'static KafkaCluster) {
     let (source, destination) = started_once(&SHARED_PAIR, async || {
-        // Nobody ends these brokers: one that stands still for seconds, as all do on a busy
-        // machine, need not lose its leaders.
+        // No test stops these brokers. So one that stalls for seconds, as happens on a busy
+        // machine, need not lose its leaderships.
         let patient = |name| ClusterOptions::new(name).with("broker.session.timeout.ms", "60000");
         tokio::join!(
             KafkaCluster::start(patient("shared-source").with_source_defaults()),
@@ -1240,9 +1241,9 @@ fn topic_name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
-/// A directory under `TRUEMIRROR_TEST_DIR`, else under cargo's scratch directory, named after this
-/// process. The first call of a process sweeps what dead processes left, except directories of
-/// failed tests, which stay for a day.
+/// A directory under `TRUEMIRROR_TEST_DIR`, or else under cargo's scratch directory, named after
+/// this process. The first call in a process removes what dead processes left, except the
+/// directories of failed tests, which stay for a day.
 fn make_directory(name: &str) -> PathBuf {
     static SWEPT: OnceLock<()> = OnceLock::new();
     let root = std::env::var_os("TRUEMIRROR_TEST_DIR").map(PathBuf::from);
@@ -1272,9 +1273,9 @@ fn sweep(root: &Path) {
     }
 }
 
-/// Settings that make a small cluster start, notice and clean fast. Unknown ones are ignored by
-/// other Kafka versions. Some thirty brokers run at once, most of them idle:
-/// what each does twice a second by default (no-op records of the controller, heartbeats) would
+/// Settings that make a small cluster start, detect failures and clean logs quickly. Other Kafka
+/// versions ignore the ones they do not know. About thirty brokers run at once, mostly idle, and
+/// their default background work twice a second (the controller's no-op records, heartbeats) would
 /// take a quarter of two cores.
 const FAST: &str = "
 auto.create.topics.enable=false

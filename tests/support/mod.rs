@@ -1,6 +1,6 @@
-//! Support for integration tests: real Kafka clusters, a proxy that spoils connections, producers,
-//! an independent checker, and the daemon as a process. Nothing here uses the product's own code: a
-//! fault in it must not hide itself.
+//! Support for integration tests: real Kafka clusters, a proxy that injects network faults,
+//! producers, an independent checker, and the daemon as a process. The checks use other Kafka
+//! clients than truemirror's own, so that a bug in it cannot hide itself.
 
 #![allow(
     dead_code,
@@ -73,13 +73,13 @@ where
         .expect("what is shared starts")
 }
 
-/// The limit of a wait for a condition. It only ends a hang, so it is long enough for a busy
+/// The timeout of a wait for a condition. It only ends a hang, so it is long enough for a busy
 /// machine.
 pub const HANG: Duration = Duration::from_secs(300);
 
-/// Repeats `question` until it answers `Ok`. Panics with `what` and the last refusal after
-/// [`HANG`], or three times that with full counts. Only for outside processes, which cannot tell us
-/// when they are ready.
+/// Repeats `question` until it returns `Ok`. Panics with `what` and the last error after [`HANG`],
+/// or three times that at full test scale. Only for external processes, which cannot notify us when
+/// they are ready.
 pub async fn poll_until<T, F>(what: &str, mut question: F) -> T
 where
     F: AsyncFnMut() -> Result<T, String>,
@@ -96,8 +96,8 @@ where
             waited < deadline,
             "{what}: not within {deadline:?}; last: {refusal}"
         );
-        // Every look costs those who are looked at: the longer it takes already, the less does a
-        // later look matter.
+        // Every poll puts load on the process that is polled, so the interval grows with the time
+        // already waited.
         let pause = (waited / 10).clamp(Duration::from_millis(20), Duration::from_millis(500));
         tokio::time::sleep(pause).await;
     }

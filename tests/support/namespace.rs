@@ -1,4 +1,5 @@
-//! Network namespaces for a test. No namespace has a route out of the test.
+//! Runs a test in its own Linux network namespace, and simulates additional hosts as further
+//! namespaces. None of them has a route to the outside.
 
 use std::process::{Child, Command, Stdio};
 
@@ -6,7 +7,7 @@ use super::{poll_until, process, slots};
 
 const INSIDE: &str = "TRUEMIRROR_TEST_NAMESPACE";
 
-/// Runs commands of the shell, which must succeed.
+/// Runs shell commands, which must succeed.
 pub fn shell(script: &str) {
     let output = Command::new("sh").args(["-ec", script]).output().unwrap();
     assert!(output.status.success(), "{script}: {output:?}");
@@ -41,8 +42,8 @@ pub async fn in_own_network(test: impl AsyncFnOnce()) {
     process::assert_test_passed(&ran.unwrap());
 }
 
-/// A further namespace. It reaches the other hosts, and the ports of the test at 127.0.0.1. Its own
-/// loopback address is 127.0.0.2.
+/// A simulated host in its own namespace. It can reach the other hosts, and the test's ports at
+/// 127.0.0.1. Its own loopback address is 127.0.0.2.
 pub struct Host {
     pub address: String,
     holder: Child,

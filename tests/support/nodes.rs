@@ -1,11 +1,11 @@
-//! The Java side of a Kafka cluster: jars, class archive, storage directory, command line of a
-//! node.
+//! The Java side of a test cluster: it fetches the jars of a Kafka version, prepares a node's
+//! storage directory, and builds the `java` command lines for nodes and tools.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-/// Where a prepared Kafka version lies (see `tests/kafka/fetch`).
+/// The location of a prepared Kafka version (see `tests/kafka/fetch`).
 #[derive(Debug, Clone)]
 pub struct Installation {
     /// For example `4.4.0`.
@@ -20,8 +20,8 @@ pub fn default_version() -> String {
 }
 
 impl Installation {
-    /// Prepares `version` (jars by Maven on the first use) and panics with the way out when that
-    /// fails.
+    /// Prepares `version`, fetching its jars with Maven on first use. Panics with instructions if
+    /// that fails.
     pub fn prepare(version: &str) -> Self {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _turn = ONE_AT_A_TIME
@@ -86,8 +86,8 @@ impl Installation {
 
     fn jvm_args(&self, heap_mib: u32) -> Vec<String> {
         vec![
-            // Two cores are shared by several machines: the first compiler and one collector thread
-            // start fastest.
+            // Several JVMs share two cores, and they start fastest with only the C1 compiler and
+            // one collector thread.
             "-XX:+UseSerialGC".into(),
             "-XX:TieredStopAtLevel=1".into(),
             "-Xshare:auto".into(),
@@ -104,8 +104,8 @@ impl Installation {
         ]
     }
 
-    /// Makes a formatted log directory for one node, without a virtual machine: the template that
-    /// `fetch` formatted and a `meta.properties` of its own.
+    /// Creates a formatted log directory for one node without starting a JVM: it copies the
+    /// template that `fetch` formatted, and writes a new `meta.properties`.
     pub fn format(&self, data: &Path, cluster_id: &str, node_id: i32) {
         copy_tree(&self.directory.join("template"), data);
         let text = format!(
@@ -116,7 +116,7 @@ impl Installation {
     }
 }
 
-/// A random id in Kafka's spelling: 16 bytes in URL base64 without padding, not starting with a
+/// A random id in Kafka's format: 16 bytes in URL-safe base64 without padding, not starting with a
 /// dash (`org.apache.kafka.common.Uuid`).
 pub fn random_uuid() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

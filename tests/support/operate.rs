@@ -1,4 +1,5 @@
-//! The operator's commands against a running daemon, as processes of their own.
+//! Runs truemirror's commands as child processes, as an operator would, against a test's running
+//! daemon or its configuration file.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -8,7 +9,8 @@ use serde_json::Value;
 use super::daemon::Daemon;
 use super::{HANG, poll_until};
 
-/// How a console consumer shows the key of a record that marks a topic as its owner's.
+/// How a console consumer shows the start of the state topic key for a stopped topic whose mirror
+/// was deleted.
 pub const STOPPED_TOPIC: &str = r#""\x00\x06"#;
 
 /// Runs a command of an operator against the daemon.
@@ -60,7 +62,7 @@ pub async fn done(daemon: &mut Daemon, arguments: &[&str]) -> String {
     out
 }
 
-/// The same, and it must be refused with these words.
+/// The same, but the command must fail with these words.
 pub async fn refused(daemon: &mut Daemon, arguments: &[&str], words: &str) {
     let output = operate(daemon, arguments).await;
     let all = format!("{}\n{}", text(&output.stdout), text(&output.stderr));
@@ -68,8 +70,8 @@ pub async fn refused(daemon: &mut Daemon, arguments: &[&str], words: &str) {
     assert!(all.contains(words), "{arguments:?}: {all}");
 }
 
-/// Deletes mirror "test", once the topics that were stopped have their own configs back: until then
-/// it is refused.
+/// Deletes the mirror "test". Retries until the configs of its stopped topics are restored, because
+/// the deletion is rejected until then.
 pub async fn delete_when_restored(daemon: &mut Daemon) {
     poll_until("it is deleted", async || {
         let output = operate(daemon, &["delete", "--mirror", "test"]).await;

@@ -1,6 +1,6 @@
-//! Clusters that tests have for themselves, one after the other, because they spoil a proxy or stop
-//! brokers. Starting a broker costs five seconds of processor time, and an idle one costs some all
-//! the time: so a cluster that nobody uses is frozen, not ended.
+//! A pool of Kafka clusters that tests borrow exclusively, because they inject proxy faults or stop
+//! brokers. Starting a broker costs five seconds of CPU time, and an idle one keeps using some. So
+//! an unused cluster is frozen with SIGSTOP instead of being shut down.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -11,8 +11,7 @@ use super::kafka::{ClusterOptions, KafkaCluster, shared_pair};
 use super::proxy::Mode;
 use super::slots;
 
-/// Clusters of one kind that tests take in turn: `N` at a time, a source and a destination for
-/// instance.
+/// A pool of clusters of one kind, lent in sets of `N`, such as a source and a destination.
 #[derive(Debug)]
 pub struct Kind<const N: usize> {
     /// A permit for each set that may exist.
@@ -20,7 +19,7 @@ pub struct Kind<const N: usize> {
     idle: Mutex<Vec<[&'static KafkaCluster; N]>>,
 }
 
-/// A set of clusters, and the test's right to do to them whatever it likes.
+/// A set of clusters that one test has exclusive use of.
 #[derive(Debug)]
 struct Set<const N: usize> {
     clusters: [&'static KafkaCluster; N],
@@ -29,7 +28,7 @@ struct Set<const N: usize> {
 }
 
 impl<const N: usize> Kind<N> {
-    /// At most so many sets of it exist, each started when all others are in use.
+    /// A pool of at most this many sets. A set is started when all others are in use.
     pub const fn new(sets: usize) -> Self {
         Self {
             turns: Semaphore::const_new(sets),
@@ -43,11 +42,11 @@ impl<const N: usize> Kind<N> {
             .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Waits for a turn. All nodes run then and a proxy lets everything pass, whatever the test
-    /// before did.
+    /// Waits for a free set. All its nodes are then running and its proxies pass everything,
+    /// whatever the previous test did.
     async fn take(&'static self, options: [ClusterOptions; N]) -> Set<N> {
-        // A test with a turn needs a slot to continue. So a test must not hold a slot while it
-        // waits for a turn.
+        // A test that holds a set needs a slot to continue. So a test must not hold a slot while it
+        // waits for a set.
         slots::give_back();
         let turn = self.turns.acquire().await.unwrap();
         slots::take_next().await;
@@ -56,7 +55,7 @@ impl<const N: usize> Kind<N> {
             Some(clusters) => clusters,
             None => {
                 let started = join_all(options.map(KafkaCluster::start)).await;
-                // They live as long as the process, which takes their brokers along.
+                // They live as long as the process, and their brokers die with it.
                 let leaked = started.into_iter().map(|one| &*Box::leak(Box::new(one)));
                 leaked.collect::<Vec<_>>().try_into().unwrap()
             }
@@ -157,7 +156,8 @@ async fn three_brokers() -> Set<1> {
         .await
 }
 
-/// Three brokers to copy to. The source is shared with others: nobody stops it.
+/// A destination with three brokers. The source is shared with other tests, and must not be
+/// stopped.
 pub async fn three_destinations() -> LentPair {
     let (source, _) = shared_pair().await;
     let set = three_brokers().await;
@@ -168,7 +168,8 @@ pub async fn three_destinations() -> LentPair {
     }
 }
 
-/// Three brokers to copy from. The destination is shared with others: nobody stops it.
+/// A source with three brokers. The destination is shared with other tests, and must not be
+/// stopped.
 pub async fn three_sources() -> LentPair {
     let (_, destination) = shared_pair().await;
     let set = three_brokers().await;

@@ -1,4 +1,5 @@
-//! Brokers with the topic policy in `tests/kafka/policy`.
+//! Configures test brokers with the create-topic and alter-config policy in `tests/kafka/policy`,
+//! which restricts the configs and replica counts that a tenant may use.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

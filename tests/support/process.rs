@@ -1,5 +1,6 @@
-//! Child processes that never outlive the test process, loopback ports, and what /proc says of a
-//! process. Processes are ended by their own id only.
+//! Helpers for child processes that never outlive the test process, for free loopback ports, and
+//! for reading a process's resource usage from /proc. Processes are only ever killed by their own
+//! id.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
@@ -15,10 +16,10 @@ use tokio::time::Instant;
 
 type Order = (Command, SyncSender<std::io::Result<Child>>);
 
-/// Starts `program args` so that it is killed when the test process ends in whatever way.
+/// Starts `program args` so that it is killed when the test process ends, however it ends.
 ///
-/// The kernel sends the death signal when the *thread* that spawned ends, and test threads end
-/// early: so one thread that lives as long as the process spawns for all.
+/// The kernel sends the death signal when the spawning *thread* ends, and test threads end early.
+/// So one thread that lives as long as the process spawns all children.
 pub fn spawn(
     program: &str,
     args: &[String],
@@ -84,7 +85,7 @@ pub async fn in_own_process(test: impl AsyncFnOnce()) {
     assert_test_passed(&this_test().output().unwrap());
 }
 
-/// Checks the output of [`this_test`]. Its exit code is 0 also if no test has run.
+/// Checks the output of [`this_test`]. Its exit code is 0 even if no test has run.
 pub fn assert_test_passed(output: &Output) {
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -129,9 +130,8 @@ pub fn describe_exit(status: ExitStatus) -> String {
     }
 }
 
-/// A loopback port that nobody listens on now. It lies below the range from which the kernel takes
-/// ports for outgoing connections, so a broker that is down does not lose its port to a client;
-/// never handed out twice by one process.
+/// A free loopback port, which is never returned twice in one process. It is below the ephemeral
+/// port range, so a broker that is down does not lose its port to a client.
 pub fn free_port() -> u16 {
     static TAKEN: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
     let mut taken = TAKEN.lock().unwrap();
@@ -158,8 +158,8 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
 /// second.
 pub fn cpu_time(pid: u32) -> Option<Duration> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command name may hold spaces: the fields start behind its closing bracket, utime is the
-    // 12th of them.
+    // The command name may contain spaces, so the fields start after its closing parenthesis. utime
+    // is the 12th of them.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks: u64 = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
     Some(Duration::from_millis(ticks * 10))
@@ -180,7 +180,7 @@ pub fn connected_ports(pid: u32, to: &[u16]) -> BTreeSet<u16> {
             Some(name.trim_end_matches(']').to_owned())
         })
         .collect();
-    // Columns of proc(5): local address, remote address, state, and at the tenth place the inode.
+    // Columns of proc(5): local address, remote address, state, and the inode as the tenth.
     let table = std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).unwrap();
     let open = table.lines().filter_map(|line| {
         let columns: Vec<&str> = line.split_whitespace().collect();

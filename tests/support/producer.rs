@@ -1,4 +1,5 @@
-//! Records from a seed, and librdkafka producers that write them and say at which offsets they lie.
+//! Generates test records from a seed, and writes them with librdkafka producers that report their
+//! offsets. `Load` produces at a steady rate in the background.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -143,9 +144,9 @@ pub struct ProducerOptions {
     pub transactional_id: Option<String>,
     /// Longest wait for a batch to fill.
     pub linger: Duration,
-    /// Records per batch at most.
+    /// The maximum number of records per batch.
     pub batch_num_messages: usize,
-    /// librdkafka settings besides.
+    /// Additional librdkafka settings.
     pub extra: Vec<(String, String)>,
 }
 
@@ -181,7 +182,7 @@ impl ProducerOptions {
         self
     }
 
-    /// The same with so many records per batch at most; fewer only at the end of a call.
+    /// The same with this many records per batch; fewer only at the end of a call.
     pub fn batches_of(mut self, records: usize) -> Self {
         self.batch_num_messages = records;
         self.linger = Duration::from_millis(50);
@@ -202,7 +203,7 @@ impl std::fmt::Debug for Producer {
     }
 }
 
-/// Where each record of a call has landed: offset or error, by its place in the call.
+/// The offset or error of each record of a call, by its index in the call.
 type Outcomes = Mutex<BTreeMap<usize, Result<i64, String>>>;
 
 struct Deliveries;
@@ -232,8 +233,8 @@ impl Producer {
             .set("enable.idempotence", options.idempotent.to_string())
             .set("linger.ms", options.linger.as_millis().to_string())
             .set("batch.num.messages", options.batch_num_messages.to_string())
-            // As Java's producer has it: where a broker is slow, batches get larger, and no queue
-            // of requests grows without end.
+            // The same as Java's producer: if a broker is slow, batches get larger, and the request
+            // queue stays bounded.
             .set("max.in.flight.requests.per.connection", "5")
             .set("message.max.bytes", "10000000")
             .set("queue.buffering.max.messages", "2000000")
@@ -272,7 +273,7 @@ impl Producer {
             .collect()
     }
 
-    /// The same for records that a broker may refuse.
+    /// The same for records that a broker may reject.
     pub async fn try_produce(
         &self,
         topic: &str,
@@ -372,7 +373,7 @@ fn enqueue(
     }
     while let Err((error, back)) = producer.send(message) {
         if error.rdkafka_error_code() != Some(RDKafkaErrorCode::QueueFull) {
-            // Once a broker has denied a topic, librdkafka refuses its records at once.
+            // Once a broker has denied a topic, librdkafka rejects its records immediately.
             outcomes.lock().unwrap().insert(at, Err(error.to_string()));
             return;
         }
@@ -397,7 +398,7 @@ pub struct LoadCounts {
     pub delivered: BTreeMap<(String, i32), u64>,
     /// Highest acknowledged offset by topic and partition, inclusive.
     pub last_offset: BTreeMap<(String, i32), i64>,
-    /// Records that failed for good.
+    /// Records that failed permanently.
     pub failed: u64,
     /// The error message of the first failed record.
     pub first_failure: Option<String>,
@@ -411,7 +412,7 @@ impl LoadCounts {
     }
 }
 
-/// Partitions `0..count` of a topic, as a load wants them.
+/// Partitions `0..count` of a topic, in the form that `Load` takes.
 pub fn every_partition(topic: &str, count: i32) -> Vec<(String, i32)> {
     (0..count)
         .map(|partition| (topic.to_owned(), partition))
@@ -419,7 +420,7 @@ pub fn every_partition(topic: &str, count: i32) -> Vec<(String, i32)> {
 }
 
 impl Load {
-    /// Starts writing `rate` records per second in all, in turn to the partitions given.
+    /// Starts writing a total of `rate` records per second, round robin to the given partitions.
     pub fn start(bootstrap: &str, rate: u32, partitions: &[(String, i32)]) -> Self {
         Self::start_with(bootstrap, rate, partitions, &ProducerOptions::default())
     }
@@ -456,7 +457,7 @@ impl Load {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// Records that have failed for good so far.
+    /// Records that have failed permanently so far.
     pub fn failed(&self) -> u64 {
         self.failed.load(Ordering::Relaxed)
     }

@@ -19,7 +19,7 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Scrapes these addresses every second. Waits until the server answers.
+    /// Scrapes these addresses every second. Waits until the server responds.
     pub async fn start(targets: &[SocketAddr]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/prometheus/alerts.yml");
@@ -78,7 +78,7 @@ impl Drop for Prometheus {
     }
 }
 
-/// A text as part of a URL.
+/// Percent-encodes a text for a URL.
 pub fn escaped(text: &str) -> String {
     let bytes = text.bytes();
     bytes.map(|byte| format!("%{byte:02X}")).collect()

@@ -1,7 +1,7 @@
-//! A TCP proxy between clients and the brokers of one cluster. It understands frame headers
-//! (length, api key, version, correlation id) and nothing else, and spoils what a test asks for:
-//! delay, cut, swallow, replace, answer by itself, fall mute, refuse. It runs on a thread of its
-//! own, so any test runtime may use it.
+//! A fault-injecting TCP proxy between clients and the brokers of one cluster. It parses only frame
+//! headers (length, api key, version, correlation id). A test can make it delay, drop or replace
+//! responses, respond in place of the broker, close or refuse connections, or stop responding. It
+//! runs on its own thread, so any test runtime may use it.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
@@ -19,31 +19,32 @@ use tokio_util::sync::CancellationToken;
 
 use super::process;
 
-/// Changes an answer: api key, api version, the whole response frame without its length.
+/// Changes a response, given its api key, api version, and the whole frame without its length.
 pub type Replace = Arc<dyn Fn(i16, i16, &mut Vec<u8>) + Send + Sync>;
 
-/// Answers a request (the whole frame without its length: api key, version, correlation id at bytes
-/// 0, 2, 4), by a response frame without its length; `None` lets the broker answer.
+/// Returns the response frame for a request frame, both without their length. The request has the
+/// api key, version and correlation id at bytes 0, 2 and 4. `None` lets the broker respond.
 pub type Answer = Arc<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 /// The proxy's action on a request or its response.
 #[derive(Clone)]
 pub enum Action {
-    /// The request reaches the broker later; so do those behind it on that connection.
+    /// The request is delayed, and so are later ones on that connection.
     DelayRequest(Duration),
-    /// The answer comes later; so do those behind it on that connection.
+    /// The response is delayed, and so are later ones on that connection.
     DelayAnswer(Duration),
     /// The connection is closed and the broker never sees the request.
     CutRequest,
-    /// The broker does its work, then the connection is closed in place of the answer.
+    /// The broker handles the request, but the connection is closed instead of delivering the
+    /// response.
     CutAnswer,
-    /// The answer vanishes, later ones pass.
+    /// The response is dropped; later ones pass.
     SwallowAnswer,
-    /// The answer and all behind it on that connection vanish; the connection stays open.
+    /// The response and all later ones on that connection are dropped; the connection stays open.
     Stall,
-    /// The answer is changed.
+    /// The response is changed.
     ReplaceAnswer(Replace),
-    /// The proxy answers and the broker is not asked.
+    /// The proxy responds, and the broker never sees the request.
     AnswerItself(Answer),
 }
 
@@ -63,8 +64,8 @@ impl fmt::Debug for Action {
     }
 }
 
-/// An action and when it applies: by api key, by broker, so often, so long. The first rule that
-/// fits a request wins.
+/// An action and when it applies: to which api key and broker, how often, and for how long. The
+/// first rule that matches a request wins.
 #[derive(Debug, Clone)]
 pub struct Rule {
     api_key: Option<i16>,
@@ -76,7 +77,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// For requests of one api key, for ever.
+    /// For all requests of one api key.
     pub fn on(api_key: i16, action: Action) -> Self {
         Self {
             api_key: Some(api_key),
@@ -84,7 +85,7 @@ impl Rule {
         }
     }
 
-    /// For all requests, for ever.
+    /// For all requests.
     pub fn always(action: Action) -> Self {
         Self {
             api_key: None,
@@ -96,24 +97,24 @@ impl Rule {
         }
     }
 
-    /// Only for the next request that fits.
+    /// Only for the next matching request.
     pub fn once(self) -> Self {
         self.times(1)
     }
 
-    /// Only for so many requests.
+    /// Only for this many requests.
     pub fn times(mut self, times: u64) -> Self {
         self.times = times;
         self
     }
 
-    /// Lets so many fitting requests pass before.
+    /// Lets this many matching requests pass first.
     pub fn after(mut self, requests: u64) -> Self {
         self.skip = requests;
         self
     }
 
-    /// Only for so long from now.
+    /// Only for this long from now.
     pub fn during(mut self, time: Duration) -> Self {
         self.until = Some(Instant::now() + time);
         self
@@ -131,13 +132,13 @@ impl Rule {
 pub enum Mode {
     /// Frames pass, subject to the rules.
     Pass,
-    /// Connections are accepted and nothing is ever answered; those that are open fall mute too.
+    /// Connections are accepted but get no responses, and neither do those that are already open.
     Mute,
-    /// The proxy refuses new connections and cuts open connections.
+    /// The proxy refuses new connections and closes open ones.
     Refuse,
 }
 
-/// The proxy of a cluster: one port per broker. Dropping it cuts all.
+/// The proxy of a cluster, with one port per broker. Dropping it closes all connections.
 #[derive(Debug)]
 pub struct Proxy {
     shared: Arc<Shared>,
@@ -171,8 +172,8 @@ struct State {
 struct Broker {
     upstream: u16,
     mode: Mode,
-    /// Cancelled to cut the open connections (and the listener, to look at the mode again), then
-    /// renewed.
+    /// Cancelled to close the open connections and to make the listener recheck the mode, and then
+    /// replaced.
     cut: CancellationToken,
 }
 
@@ -247,12 +248,12 @@ impl Drop for Proxy {
 }
 
 impl ProxyHandle {
-    /// Adds a rule behind the others.
+    /// Adds a rule after the existing ones.
     pub fn add(&self, rule: Rule) {
         self.state().rules.push(rule);
     }
 
-    /// Removes all rules; what they hold back (a stall) stays held back.
+    /// Removes all rules. A stalled connection stays stalled.
     pub fn clear(&self) {
         self.state().rules.clear();
     }
@@ -262,8 +263,8 @@ impl ProxyHandle {
         self.state().applied
     }
 
-    /// Adds a rule and waits until it has met a request: a long poll that is out already is not
-    /// subject to it.
+    /// Adds a rule and waits until it has been applied to a request. A long poll that is already in
+    /// flight is not subject to it.
     pub async fn add_and_meet(&self, rule: Rule) {
         let before = self.applied();
         self.add(rule);
@@ -283,8 +284,8 @@ impl ProxyHandle {
             .expect("a broker of this cluster");
         broker.mode = mode;
         if mode != Mode::Mute {
-            // Also ends the muteness of connections that were accepted mute: their clients must
-            // connect again.
+            // Also closes the connections that were accepted while muted, so that their clients
+            // reconnect.
             std::mem::take(&mut broker.cut).cancel();
         }
     }
@@ -395,21 +396,21 @@ impl Shared {
     }
 }
 
-/// A request that waits for its answer.
+/// A request that is waiting for its response.
 struct Pending {
     correlation_id: i32,
     api_key: i16,
     version: i16,
     action: Option<Action>,
-    /// The answer the proxy gives itself, held until the requests before it are answered.
+    /// The proxy's own response, held back until all earlier requests have theirs.
     ready: Option<Vec<u8>>,
 }
 
 type Queue = Arc<Mutex<VecDeque<Pending>>>;
 
 async fn listen(port: u16) -> TcpListener {
-    // The port was free when it was handed out and is ours since; a moment of refusal in between is
-    // no reason to fail.
+    // The port was free when it was allocated, and is reserved for this proxy even while it refuses
+    // connections.
     TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], port)))
         .await
         .unwrap_or_else(|error| panic!("proxy port {port}: {error}"))
@@ -453,7 +454,7 @@ async fn accept(shared: Arc<Shared>, broker: i32, port: u16, first: TcpListener)
     }
 }
 
-/// Carries one connection until one side closes it or a rule cuts it.
+/// Forwards one connection until one side or a rule closes it.
 async fn serve(shared: Arc<Shared>, broker: i32, client: TcpStream) {
     if shared.mode(broker) == Mode::Mute {
         std::future::pending::<()>().await;
@@ -469,8 +470,7 @@ async fn serve(shared: Arc<Shared>, broker: i32, client: TcpStream) {
     let (from_server, to_server) = server.into_split();
     let queue: Queue = Arc::default();
     let (answers, outbox) = mpsc::channel(64);
-    // The first of the three that ends (None: cut or closed) ends the connection; dropping the
-    // others closes both sides.
+    // The first of the three to finish ends the connection. Dropping the others closes both sides.
     tokio::select! {
         _ = requests(&shared, broker, &queue, from_client, to_server, answers.clone()) => {}
         _ = responses(&shared, broker, &queue, from_server, answers) => {}
@@ -534,7 +534,7 @@ async fn responses(
             continue;
         }
         let correlation_id = i32::from_be_bytes(frame.get(0..4)?.try_into().ok()?);
-        // Requests before it that have no answer yet never get one (Produce with acks=0).
+        // Earlier requests without a response will never get one (Produce with acks=0).
         let pending = {
             let mut queue = queue.lock().ok()?;
             let at = queue
@@ -562,7 +562,7 @@ async fn responses(
     }
 }
 
-/// Sends the answers of our own that nothing waits before.
+/// Sends the proxy's own responses that have reached the front of the queue.
 async fn send_ready(queue: &Queue, answers: &mpsc::Sender<Vec<u8>>) -> Option<()> {
     loop {
         let ready = {

@@ -1,5 +1,5 @@
-//! Record batches as bytes: fixtures that no client writes, a Produce request that carries them,
-//! and changes to the batches in Fetch answers on their way through the proxy.
+//! Helpers for raw record batches: fixtures that no client would write, a Produce request that
+//! carries them, and functions that modify Fetch responses as they pass through the test proxy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,10 +56,9 @@ pub fn produce_request(topic: &str, partition: i32, batch: Vec<u8>) -> ProduceRe
         .with_topic_data(vec![topic_data])
 }
 
-/// Writes one batch as it is (base offset 0) to the leader of a partition, and returns the offset
-/// it got, or the broker's error code. A broker shows itself as the leader a moment before it is
-/// one, and refuses until then: such refusals, after which nothing is written, are waited out, as
-/// every client does.
+/// Writes one batch unchanged (base offset 0) to the leader of a partition, and returns its offset
+/// or the broker's error code. A broker reports itself as the leader a moment before it is one.
+/// Such errors mean that nothing was written, so they are retried, as every client does.
 pub async fn produce_raw(
     cluster: &KafkaCluster,
     topic: &str,
@@ -86,12 +85,12 @@ pub async fn produce_raw(
     .await
 }
 
-/// Changes Fetch answers as a whole.
+/// Changes whole Fetch responses.
 pub fn on_fetch_answer(change: impl Fn(&mut FetchResponse) + Send + Sync + 'static) -> Replace {
     on_answer(change)
 }
 
-/// Changes answers of this kind as a whole.
+/// Changes whole responses of this type.
 pub fn on_answer<R>(change: impl Fn(&mut R) + Send + Sync + 'static) -> Replace
 where
     R: Decodable + Encodable + HeaderVersion + 'static,
@@ -109,7 +108,7 @@ where
     })
 }
 
-/// Changes the answer for every partition whose records hold `marker` somewhere, at most `times`.
+/// Changes the response of every partition whose records contain `marker`, at most `times` times.
 pub fn on_records_with(
     marker: Vec<u8>,
     times: u64,
@@ -138,7 +137,7 @@ pub fn on_records_with(
     })
 }
 
-/// Where `marker` stands first.
+/// The position of the first `marker`.
 pub fn position(bytes: &[u8], marker: &[u8]) -> Option<usize> {
     bytes
         .windows(marker.len())

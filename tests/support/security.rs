@@ -1,6 +1,5 @@
-//! Certificates, users and tokens for clusters and listeners that want to know who is there. Made
-//! by other people's code: rcgen, Kafka's own records of SCRAM users. Must not talk to the code
-//! under test.
+//! Certificates, SASL users and OAuth tokens for tests with secured clusters and listeners. They
+//! are created with rcgen and Kafka's own APIs, independently of the code under test.
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -24,7 +23,7 @@ use tokio::task::JoinSet;
 use super::kafka::{ClusterOptions, KafkaCluster};
 use super::poll_until;
 
-/// A certificate authority, with a directory for its certificates.
+/// A CA, with a directory for its certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     directory: tempfile::TempDir,
@@ -42,7 +41,7 @@ pub struct Identity {
 }
 
 impl Authority {
-    /// A new one.
+    /// Creates a self-signed CA.
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -62,7 +61,7 @@ impl Authority {
         self.directory.path().join("ca.pem")
     }
 
-    /// A directory that lives as long.
+    /// A directory that lives as long as the CA.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
@@ -77,7 +76,7 @@ impl Authority {
         self.certify(KeyPair::generate().unwrap(), common_name, hosts, year)
     }
 
-    /// One for a client with the key of `tests/data/keys`; [`PASSWORD`] opens the key file.
+    /// A client certificate for the key in `tests/data/keys`; [`PASSWORD`] decrypts the key file.
     pub fn issue_for_encrypted_key(&self, common_name: &str) -> Identity {
         let keys = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/keys");
         let plain = std::fs::read_to_string(keys.join("plain.pem")).unwrap();
@@ -151,8 +150,8 @@ pub fn with_mutual_tls(
         )
 }
 
-/// Clients log in, with any of the mechanisms; the user is `mirror` with [`PASSWORD`]. SCRAM users
-/// are made by [`add_scram_user`].
+/// Clients authenticate with any SASL mechanism, as the user `mirror` with [`PASSWORD`]. SCRAM
+/// users are created by [`add_scram_user`].
 pub fn with_sasl(options: ClusterOptions) -> ClusterOptions {
     let client = |key: &str| format!("listener.name.client.{key}");
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
@@ -221,8 +220,8 @@ pub async fn add_scram_user(cluster: &KafkaCluster, user: &str, password: &str) 
     .await;
 }
 
-/// A token endpoint: gives unsigned tokens (which a broker takes that is told to) for the right
-/// client credentials.
+/// An OAuth token endpoint that issues unsigned tokens for valid client credentials. A broker must
+/// be configured to accept those.
 pub struct TokenEndpoint {
     /// Where it is.
     pub url: String,
@@ -245,11 +244,11 @@ impl TokenEndpoint {
         let counts = Arc::<Counts>::default();
         let counted = Arc::clone(&counts);
         let mut task = JoinSet::new();
-        // One request after the other: nobody asks for many tokens.
+        // Requests are handled one at a time, because no test needs many tokens.
         task.spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                // One who hangs up has no answer, and the next one is served.
+                // If a client disconnects, the next one is served.
                 let _gone = answer(stream, lifetime_seconds, &counted).await;
             }
         });
@@ -260,17 +259,18 @@ impl TokenEndpoint {
         }
     }
 
-    /// Tokens given so far.
+    /// The number of tokens issued so far.
     pub fn given(&self) -> usize {
         self.counts.given.load(Ordering::Relaxed)
     }
 
-    /// Requests refused so far, for their credentials or as [`Self::refuse_next`] said.
+    /// The number of requests rejected so far, for their credentials or because of
+    /// [`Self::refuse_next`].
     pub fn refused(&self) -> usize {
         self.counts.refused.load(Ordering::Relaxed)
     }
 
-    /// It is unavailable to the next so many requests.
+    /// Responds with 503 to this many of the next requests.
     pub fn refuse_next(&self, requests: usize) {
         self.counts.to_refuse.store(requests, Ordering::Relaxed);
     }
@@ -321,7 +321,7 @@ async fn answer(stream: TcpStream, lifetime_seconds: u64, counts: &Counts) -> st
     stream.write_all(answer.as_bytes()).await
 }
 
-/// A token for `mirror` that a broker takes which is told to take unsigned ones.
+/// An unsigned token for `mirror`, for a broker that is configured to accept those.
 pub fn unsigned_token(lifetime_seconds: u64) -> String {
     let now = std::time::SystemTime::UNIX_EPOCH
         .elapsed()

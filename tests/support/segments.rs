@@ -1,11 +1,11 @@
-//! A reader of broker segment files by their 61-byte batch headers, of the tests' own: it says how
-//! the records lie in batches, which no consumer can see.
+//! Parses a broker's segment files by their 61-byte batch headers, independently of truemirror's
+//! own code. Tests use it to check how records are batched, which a consumer cannot see.
 
 use std::path::Path;
 
 use super::kafka::KafkaCluster;
 
-/// One batch as it lies in a `.log` file (Kafka message format v2).
+/// One batch of a `.log` file (Kafka message format v2).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentBatch {
     /// Offset of its first record.
@@ -60,8 +60,8 @@ impl SegmentBatch {
     }
 }
 
-/// Panics unless each batch of the copy is one of the source's, byte for byte but for who wrote it,
-/// or several whole ones joined.
+/// Panics unless each batch of the copy is either a source batch that is identical except for its
+/// producer fields, or several whole source batches merged.
 pub async fn assert_copied_batches(
     source: &KafkaCluster,
     destination: &KafkaCluster,

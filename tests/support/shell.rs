@@ -57,8 +57,8 @@ pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)
     assert!(ran.status.success(), "{script}\n{printed}");
 }
 
-/// The same for clusters without an administrator's login: the commands go to their plain
-/// listeners, where every client is a super user.
+/// The same for clusters without administrator credentials: the commands go to their plaintext
+/// listeners, where every client is a superuser.
 pub async fn paste_as_super_user(script: &str, clusters: &[&KafkaCluster]) {
     let mut script = script.to_owned();
     let mut files = Vec::new();

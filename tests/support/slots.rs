@@ -1,6 +1,7 @@
-//! How many tests work at a time. Most of them wait most of the time, for a cluster or for what a
-//! mirror does, so many threads run them; but too many that work at once make each other slow. A
-//! test takes a slot with its first cluster and has it until it ends.
+//! Limits how many tests are active at once. Tests mostly wait for a cluster or a mirror, so many
+//! threads run them, but too many active ones slow each other down. A test takes a *slot* with its
+//! first cluster, and keeps it until it ends. This file also tracks each test's topic names, so
+//! that they can be deleted afterwards.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -13,13 +14,13 @@ use tokio::time::Instant;
 
 use super::status::scaled;
 
-/// With full counts, a test computes most of its time.
+/// Fewer slots at full test scale, where a test is mostly CPU-bound.
 static FREE: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(8, 4)));
 
 thread_local! {
-    /// Of the test that runs on this thread.
+    /// The slot of the test that runs on this thread.
     static MINE: RefCell<Option<Slot>> = const { RefCell::new(None) };
-    /// The same test's names. It may give its slot back and go on, so they are not part of that.
+    /// The same test's unique names. They are separate from the slot, which it may release early.
     static NAMES: Names = const { Names(RefCell::new(Vec::new())) };
 }
 
@@ -47,7 +48,7 @@ impl Drop for Slot {
             return;
         };
         let worked = self.since.elapsed().as_millis();
-        // A slot that is given back at once, for a longer wait.
+        // The slot was released immediately, before a longer wait.
         if worked < 500 {
             return;
         }
@@ -68,7 +69,7 @@ pub async fn take() {
     }
 }
 
-/// The same ahead of the queue, for a test that holds clusters for which other tests wait.
+/// The same, but skips the queue, for a test that holds clusters that other tests are waiting for.
 pub async fn take_next() {
     if MINE.with_borrow(Option::is_some) {
         return;
@@ -80,7 +81,7 @@ pub async fn take_next() {
     MINE.replace(Some(slot));
 }
 
-/// Gives this test's slot to another one, before a long wait for something that others have.
+/// Releases this test's slot, before a long wait for something that other tests hold.
 pub fn give_back() {
     drop(MINE.take());
 }
@@ -99,8 +100,8 @@ pub fn note(name: &str) {
     NAMES.with(|names| names.0.borrow_mut().push(name.to_owned()));
 }
 
-/// Names of tests that have ended since the last call: their topics are in nobody's way, but every
-/// listing of a cluster has them.
+/// The unique names of the tests that have ended since the last call. Their topics do no harm, but
+/// enlarge every metadata listing.
 pub fn take_ended() -> Vec<String> {
     std::mem::take(&mut *ENDED.lock().unwrap())
 }

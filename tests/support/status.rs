@@ -1,4 +1,5 @@
-//! Questions to the daemon's status JSON, and how large a test is to be.
+//! Test helpers that query the daemon's status JSON and metrics, and wait for partition states. It
+//! also has the environment switches for a test's scale, time limits and random seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,8 +19,9 @@ fn is_full() -> bool {
     std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full")
 }
 
-/// Prints how long something took. Only `tests/run full` holds it to a limit: there a release build
-/// has the machine for itself, while beside other tests a clock tells how busy the machine is.
+/// Prints how long something took. Only `tests/run full` enforces the limit, because there a
+/// release build has the machine to itself. Alongside other tests, the time only shows how busy the
+/// machine is.
 pub fn hold_to(limit: Duration, what: &str, took: Duration) {
     if std::env::var_os("TRUEMIRROR_TEST_LIMITS").is_some() {
         eprintln!("{what}: {took:?}");
@@ -31,8 +33,8 @@ pub fn hold_to(limit: Duration, what: &str, took: Duration) {
     }
 }
 
-/// Where the random choices of a test begin: `TRUEMIRROR_SEED`, or anywhere. It is printed, so that
-/// they can be made again.
+/// The seed for a test's random choices: `TRUEMIRROR_SEED`, or a random one. It is printed, so that
+/// a run can be reproduced.
 pub fn seed() -> u64 {
     let given = std::env::var("TRUEMIRROR_SEED").ok();
     let seed = given.map_or_else(rand::random, |text| text.parse().unwrap());
@@ -99,7 +101,7 @@ pub async fn wait_mirrored(daemon: &mut Daemon, topic: &str, index: i32) {
         .await;
 }
 
-/// How long partitions of one topic stood still while records came in.
+/// Measures how long the partitions of one topic stalled while records were arriving.
 #[derive(Debug, Clone)]
 pub struct Progress {
     topic: String,
@@ -109,7 +111,7 @@ pub struct Progress {
     pub longest: BTreeMap<i32, Duration>,
 }
 
-/// Time between two looks.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(200);
 
 impl Progress {
@@ -123,9 +125,9 @@ impl Progress {
         }
     }
 
-    /// Looks five times a second until it is dropped. A look counts only if the load went on since
-    /// the one before, and a pause is as long as the looks in it: a machine that is short of
-    /// processors slows all of them down, and is not what is tested.
+    /// Polls five times a second until it is dropped. A poll counts only if the load has advanced
+    /// since the previous one, and a stall is measured in polls. So a machine that is short of CPU,
+    /// which slows down everything, does not fail the test.
     pub async fn watch(&mut self, daemon: &mut Daemon, load: &Load) {
         loop {
             let text = daemon.metrics().await.unwrap();
@@ -150,7 +152,7 @@ impl Progress {
     }
 }
 
-/// Waits for so many rounds of a job around the records that end well after now.
+/// Waits until a sync job has completed `count` more rounds.
 pub async fn wait_rounds(daemon: &mut Daemon, task: &str, count: usize) {
     const LAST: &str = "truemirror_sync_last_success_timestamp_seconds";
     for _ in 0..count {

@@ -1,5 +1,6 @@
-//! Steps that most daemon tests run between assertions: start it, write records, wait for them,
-//! look at ends. Clients go to the brokers beside a proxy, the daemon through it.
+//! Common steps of the daemon tests: start the daemon, write records, wait until they are mirrored,
+//! and read end offsets. If a cluster has a proxy, the daemon connects through it, and the test's
+//! own clients bypass it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,13 +36,13 @@ pub fn start(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str])
     ))
 }
 
-/// Ends it in order, and starts it again.
+/// Shuts the daemon down gracefully, and starts it again.
 pub async fn restart(daemon: &mut Daemon) {
     end(daemon).await;
     daemon.start_again();
 }
 
-/// Ends it in order.
+/// Shuts the daemon down gracefully.
 pub async fn end(daemon: &mut Daemon) {
     let ended = daemon.terminate().await;
     assert_eq!(ended.code(), Some(0), "{:#?}", daemon.log());
@@ -183,7 +184,7 @@ pub async fn stop_with_control_record(
     wait_in(daemon, topic, 0, "STOPPED").await;
 }
 
-/// Gives a topic so many partitions, and waits until all of them are led.
+/// Grows a topic to this many partitions, and waits until all of them have a leader.
 pub async fn grow(cluster: &KafkaCluster, topic: &str, count: i32) {
     let wider = CreatePartitionsTopic::default()
         .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
@@ -195,8 +196,8 @@ pub async fn grow(cluster: &KafkaCluster, topic: &str, count: i32) {
     poll_until("the topic is grown", async || {
         let answer = cluster.admin(3, &request).await;
         match answer.results[0].error_code {
-            // 37 (INVALID_PARTITIONS): it has as many, by our own request whose answer was lost, or
-            // that timed out.
+            // 37 (INVALID_PARTITIONS): it already has that many, from our own earlier request that
+            // timed out or whose response was lost.
             0 | 37 => Ok(()),
             REQUEST_TIMED_OUT => Err("it timed out".to_owned()),
             _ => panic!("{answer:?}"),
@@ -223,8 +224,8 @@ pub async fn all_flow(cluster: &KafkaCluster, topic: &str) -> Duration {
     since.elapsed()
 }
 
-/// Waits until these mirror in so many partitions of their first mirror together, and says in how
-/// many each does.
+/// Waits until these processes together have `wanted` partitions of their first mirror in
+/// MIRRORING, and returns the number for each.
 pub async fn wait_mirroring(sidecars: &mut [&mut Daemon], wanted: usize) -> Vec<usize> {
     wait_shares(sidecars, |found| found.iter().sum::<usize>() == wanted).await
 }
@@ -253,8 +254,8 @@ async fn wait_shares(sidecars: &mut [&mut Daemon], right: impl Fn(&[usize]) -> b
     .await
 }
 
-/// Waits until a topic has this config. A broker learns of a change after the controller has
-/// answered.
+/// Waits until a topic has this config. A broker learns of a change only after the controller has
+/// responded.
 pub async fn wait_config(cluster: &KafkaCluster, topic: &str, key: &str, wanted: &str) {
     eventually!(
         "the config is in force",

@@ -1,5 +1,5 @@
-//! How long a consumer waits for the next record of each partition: the reader is somebody else's
-//! client, and sees what users see.
+//! Measures the longest time that a consumer waits for the next record of each partition. It uses
+//! librdkafka, so it sees the same pauses as an application.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Stillness {
         Self { stop, thread }
     }
 
-    /// Ends it: the longest time without a record of each partition.
+    /// Stops the consumer, and returns each partition's longest time without a record.
     pub async fn longest(self) -> BTreeMap<i32, Duration> {
         self.stop.store(true, Ordering::Relaxed);
         let joined = tokio::task::spawn_blocking(move || self.thread.join());
@@ -73,7 +73,7 @@ fn follow(
         *pause = (*pause).max(at - before);
     };
     while !stopped.load(Ordering::Relaxed) {
-        // An error is a broker that is away; librdkafka looks for the next one.
+        // An error means that a broker is down; librdkafka then tries another one.
         if let Some(Ok(message)) = consumer.poll(Duration::from_millis(50)) {
             see(message.partition(), Instant::now());
         }

@@ -1,4 +1,5 @@
-//! A Kafka Streams application with `exactly_once_v2`: `tests/kafka/streams/Count.java`.
+//! Runs `tests/kafka/streams/Count.java`, a Kafka Streams application with `exactly_once_v2`, for
+//! tests. Its clients can be closed and restarted against another cluster within one JVM.
 
 use std::path::Path;
 use std::process::Stdio;

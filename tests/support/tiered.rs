@@ -1,4 +1,5 @@
-//! Brokers with Kafka's own tiered storage in a local directory.
+//! Configures test brokers with tiered storage, using Kafka's `LocalTieredStorage` plugin and a
+//! local directory as the remote store.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

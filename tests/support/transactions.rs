@@ -1,4 +1,5 @@
-//! A transaction that has added a partition and written no record. librdkafka cannot open one.
+//! Opens a transaction that has added a partition but written no record. librdkafka cannot do that,
+//! so this sends the raw requests.
 
 use std::net::SocketAddr;
 use std::time::Duration;
