@@ -1,5 +1,6 @@
-//! The documentation: that links lead somewhere, and that commands, keys, metrics and reasons are
-//! those of the program. Must not need a broker, nor the network.
+//! Checks the documentation against the program: links must resolve, and the commands, settings,
+//! metrics and failure reasons that it mentions must exist. These tests need neither a broker nor
+//! the network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -86,7 +87,7 @@ fn code_spans(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn the_readme_is_short_and_leads_to_every_page() {
+fn the_readme_is_short_and_links_to_every_page() {
     let readme = read("README.md");
     assert!(readme.len() <= LONGEST_README, "{} bytes", readme.len());
     let parts = ["guide", "runbook", "reference", "internals"]
@@ -128,7 +129,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
     found
 }
 
-/// Why `target`, as a file in `dir` names it, leads nowhere.
+/// Why the link `target`, in a file in `dir`, is broken.
 fn broken(dir: &Path, target: &str, own: &str) -> Option<String> {
     if target.contains("://") {
         return None;
@@ -149,7 +150,7 @@ fn broken(dir: &Path, target: &str, own: &str) -> Option<String> {
 }
 
 #[test]
-fn links_and_anchors_lead_somewhere() {
+fn all_links_and_anchors_resolve() {
     let mut faults = Vec::new();
     for (name, page) in pages() {
         let path = root().join(&name);
@@ -209,7 +210,8 @@ fn commands(line: &str) -> Vec<Vec<String>> {
     all
 }
 
-/// Why the program does not know a command that is only mentioned: it may lack what it needs.
+/// Why the program does not recognize a command that is mentioned in prose. Such a command may omit
+/// required arguments.
 fn unknown(program: &Command, words: &[String]) -> Option<String> {
     let name = words.get(1)?;
     let flag = |word: &String| word.starts_with('-').then(|| word.clone());
@@ -237,7 +239,7 @@ fn unknown(program: &Command, words: &[String]) -> Option<String> {
 }
 
 #[test]
-fn every_command_is_one_that_the_program_takes() {
+fn every_documented_command_line_parses() {
     let mut program = CommandLine::command();
     program.build();
     let mut faults = Vec::new();
@@ -268,7 +270,7 @@ fn every_command_is_one_that_the_program_takes() {
         }
     }
     assert!(seen > 50, "{seen}");
-    // In the texts of alerts commands stand between quotes, over two lines sometimes.
+    // In alert texts, commands are quoted, and sometimes span two lines.
     let alerts = read("deploy/prometheus/alerts.yml");
     let words = alerts.split_whitespace().collect::<Vec<_>>().join(" ");
     let quoted = Regex::new("\"(truemirror [^\"]+)\"").unwrap();
@@ -318,7 +320,7 @@ fn commands_are_read_as_a_shell_reads_them() {
     }
 }
 
-/// A configuration that has the tables of an example, and what every configuration must have.
+/// Completes an example with the tables that every configuration must have.
 fn completed(example: &str) -> String {
     let has = |table: &str| {
         let mut lines = example.lines();
@@ -352,7 +354,7 @@ fn completed(example: &str) -> String {
 }
 
 #[test]
-fn every_configuration_is_one_that_the_program_takes() {
+fn every_documented_configuration_parses() {
     // Properties files are read with the configuration, so the files of the examples must exist.
     let kafka = tempfile::tempdir().unwrap();
     for (name, prefix) in [("client.properties", ""), ("mm2.properties", "primary.")] {
@@ -426,7 +428,7 @@ fn keys_of_the_example() -> BTreeMap<(String, String), String> {
 }
 
 #[test]
-fn every_key_is_documented_with_its_default() {
+fn every_setting_is_documented_with_its_default() {
     let mut documented = BTreeMap::new();
     for (heading, cells) in rows(&read("docs/reference/configuration.md")) {
         let table = heading.trim_matches('`');
@@ -449,9 +451,9 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn every_metric_is_documented_and_no_other() {
+fn exactly_the_existing_metrics_are_documented() {
     let source = read("src/metrics/lib.rs");
-    // Names end at the quote; the prefix alone, in the comment on top, is none.
+    // A name is a whole string literal. The bare prefix in the opening comment does not count.
     let known: BTreeSet<_> = source
         .split("#[cfg(test)]")
         .next()
@@ -474,26 +476,26 @@ fn every_metric_is_documented_and_no_other() {
     }
 }
 
-/// Numbers, and what a format string has for them, as one sign.
+/// Replaces numbers and format placeholders with `#`.
 fn without_numbers(text: &str) -> String {
     let numbers = Regex::new(r"\{[\w.:?#]*\}|[0-9]+").unwrap();
     numbers.replace_all(text, "#").into_owned()
 }
 
 #[test]
-fn every_reason_is_one_that_the_program_gives() {
+fn every_documented_failure_reason_exists_in_the_source_code() {
     let mut sources = files("src", &[".rs"]);
     // These files name every code, whether or not a reason has it.
     sources.retain(|name| !name.ends_with("reasons/code.rs") && !name.ends_with("reason_text.rs"));
     let source: String = sources.iter().map(|name| read(name)).collect();
-    // A text that goes on in the next line.
+    // Joins string literals that continue on the next line.
     let joined = Regex::new(r"\\\n\s*").unwrap().replace_all(&source, "");
     let said = without_numbers(&joined);
     let owners = ["src/mirror", "src/domain/partition"]
         .iter()
         .flat_map(|folder| files(folder, &[".rs"]));
     let owners: String = owners.map(|name| read(&name)).collect();
-    // The label is the first argument of `fail` or `block_for`, or stands in front of its reason.
+    // The label is the first argument of `fail` or `block_for`, or directly precedes its reason.
     let kind = Regex::new(
         r#"(?:\bfail\(|\bblock(?:_for)?\()\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s+(?:reason,|Reason::)"#,
     )

@@ -1,4 +1,4 @@
-//! Tests of the files of this repository: rules of the code, the released API, documentation and
+//! Tests of the repository's own files: coding rules, the released Rust API, documentation and
 //! packaging. They start no mirror.
 
 #![cfg(test)]

@@ -1,4 +1,5 @@
-//! The manifests of the workspace: who gets the feature `testing`, and which crates stay pure.
+//! Checks the Cargo manifests of the workspace: tests must build with the feature `testing`, the
+//! shipped program must not, and the pure crates must not depend on a runtime.
 
 use std::process::Command;
 
@@ -31,7 +32,7 @@ fn members() -> Vec<String> {
 }
 
 #[test]
-fn no_test_links_the_addresses_of_a_cloud() {
+fn no_test_build_contains_the_real_addresses_of_cloud_providers() {
     // The unit tests of `kafka` have `cfg(test)`.
     let others = members().into_iter().filter(|name| name != "kafka");
     for package in others
@@ -58,7 +59,7 @@ fn the_packaged_program_has_no_code_for_tests() {
 }
 
 #[test]
-fn domain_and_wire_link_no_tasks_randomness_or_logs() {
+fn domain_and_wire_do_not_depend_on_tokio_rand_or_tracing() {
     let tree = tree("truemirror-wire", "normal");
     assert!(tree.contains("truemirror_domain"), "{tree}");
     for name in ["\ntokio ", "\nrand ", "\ntracing "] {
@@ -67,7 +68,7 @@ fn domain_and_wire_link_no_tasks_randomness_or_logs() {
 }
 
 #[test]
-fn each_member_has_the_lints_and_is_on_the_map() {
+fn each_crate_uses_the_workspace_lints_and_is_listed_in_architecture_md() {
     let map = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
     for (name, manifest) in files("src", "Cargo.toml") {
         assert!(manifest.contains("[lints]\nworkspace = true"), "{name}");

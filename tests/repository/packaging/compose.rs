@@ -1,5 +1,5 @@
-//! The Compose file: that Compose accepts it, that what it mounts is there, and that the programs
-//! find each other. Must not need a container engine.
+//! Tests `deploy/compose.yaml` without a container engine: Compose must accept it, everything it
+//! mounts must exist, and the addresses of its services must match.
 
 use std::fs;
 use std::path::Path;
@@ -41,7 +41,7 @@ fn text(value: &Value) -> &str {
 }
 
 #[test]
-fn images_have_versions_and_all_that_is_mounted_is_there() {
+fn compose_images_are_pinned_and_all_mounted_files_exist() {
     let compose = compose();
     assert_eq!(compose["name"], "truemirror");
     let page = fs::read_to_string(root().join("docs/reference/permissions.md")).unwrap();
@@ -61,7 +61,7 @@ fn images_have_versions_and_all_that_is_mounted_is_there() {
             other => panic!("{name}: {other:?}"),
         }
         for port in items(&service["ports"]) {
-            // Nobody else may look: there is no password.
+            // There is no password, so ports are bound to localhost only.
             assert_eq!(port["host_ip"], "127.0.0.1", "{name}");
         }
         for mount in items(&service["configs"]) {
@@ -96,7 +96,7 @@ fn a_read_only_service_gets_configs_and_secrets_only_from_files() {
 }
 
 #[test]
-fn the_programs_find_each_other() {
+fn the_compose_services_use_each_others_addresses_and_ports() {
     let compose = compose();
     let services = &compose["services"];
     let volume = &services["truemirror"]["volumes"][0];
@@ -113,7 +113,7 @@ fn the_programs_find_each_other() {
         let environment = &services[name]["environment"];
         let advertised = format!("PLAINTEXT://{}", servers[0]);
         assert_eq!(environment["KAFKA_ADVERTISED_LISTENERS"], advertised);
-        // Anchors bring the rest.
+        // YAML anchors supply the remaining settings.
         assert_eq!(environment["KAFKA_PROCESS_ROLES"], "broker,controller");
         ids.push(text(&environment["CLUSTER_ID"]));
     }

@@ -1,6 +1,6 @@
-//! The Dockerfile without a container engine: what it copies is there, what it runs works, what it
-//! starts is what it built. Must not need a network or a broker. The workflow of a pull request
-//! builds the image itself.
+//! Tests the Dockerfile without a container engine or a broker: the files it copies exist, its
+//! commands work, and the image starts the binary that was built. The pull request workflow builds
+//! the image itself.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -80,7 +80,8 @@ fn words(json: &str) -> Vec<String> {
     serde_json::from_str(json).unwrap()
 }
 
-/// True if `path` does not reach the build: the last line of .dockerignore that fits decides.
+/// True if `path` is excluded from the build context. The last matching line of .dockerignore
+/// decides.
 fn is_ignored(path: &str) -> bool {
     let mut ignored = false;
     for line in text(".dockerignore").lines() {
@@ -119,7 +120,7 @@ fn copy_tree(from: &Path, to: &Path) {
 }
 
 #[test]
-fn bases_are_pinned_and_fit_the_toolchain() {
+fn base_images_are_pinned_and_match_the_toolchain() {
     let [build, image] = &stages()[..] else {
         unreachable!("checked");
     };
@@ -143,7 +144,7 @@ fn bases_are_pinned_and_fit_the_toolchain() {
 }
 
 #[test]
-fn what_is_copied_is_there_and_nothing_else_is_sent() {
+fn the_build_context_has_all_copied_files_and_no_unused_ones() {
     let mut copied = Vec::new();
     for stage in stages() {
         for (sources, _) in stage.copied() {
@@ -161,7 +162,7 @@ fn what_is_copied_is_there_and_nothing_else_is_sent() {
 }
 
 #[test]
-fn the_image_starts_what_the_build_made_and_not_as_root() {
+fn the_image_runs_the_built_binary_as_a_non_root_user() {
     let [build, image] = &stages()[..] else {
         unreachable!("checked");
     };
@@ -180,7 +181,7 @@ fn the_image_starts_what_the_build_made_and_not_as_root() {
 }
 
 #[test]
-fn the_build_command_works_on_what_is_copied() {
+fn the_build_commands_work_with_only_the_copied_files() {
     let stages = stages();
     let build = &stages[0];
     let [command, licenses] = build.all("RUN")[..] else {
@@ -199,8 +200,8 @@ fn the_build_command_works_on_what_is_copied() {
         }
     }
 
-    // The lock file fits the manifest, and the manifest's targets are among what is copied. Only
-    // this machine's packages: they are there already.
+    // Checks that the lock file matches the manifest, and that the manifest's targets were copied.
+    // Only this platform's packages are resolved, because they are already downloaded.
     let rustc = Command::new("rustc").arg("-vV").output().unwrap();
     let rustc = String::from_utf8(rustc.stdout).unwrap();
     let host = rustc.lines().find_map(|line| line.strip_prefix("host: "));
@@ -232,7 +233,7 @@ fn the_build_command_works_on_what_is_copied() {
     assert_succeeded(&output);
     let (_, list) = licenses.split_once(" > ").unwrap();
     let text = fs::read_to_string(directory.path().join(list)).unwrap();
-    // The list, a Rust crate's text, and that of a library in C that a crate brings along.
+    // The list, the license of a Rust crate, and that of a C library that a crate bundles.
     for part in [
         "\nrustls 0.",
         "\nring 0.",
@@ -262,7 +263,7 @@ fn assert_succeeded(output: &Output) {
 }
 
 #[test]
-fn the_health_check_tells_well_from_ill() {
+fn the_health_check_passes_only_on_http_200() {
     let stages = stages();
     let check = stages[1].only("HEALTHCHECK");
     let command = words(check.split_once("CMD ").unwrap().1);

@@ -1,5 +1,6 @@
-//! The files that follow from the program's tables: the rights in the manual and in the chart, the
-//! chart's schema, and its copy of the alerts. With `UPDATE_GENERATED=1` these tests write them.
+//! Checks that the files generated from the program's tables are up to date: the required
+//! permissions in the manual and in the Helm chart, the chart's schema, and its copy of the alerts.
+//! With `UPDATE_GENERATED=1` these tests rewrite them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +41,7 @@ fn the_chart_has_the_alerts() {
 }
 
 #[test]
-fn the_chart_has_the_table_of_rights() {
+fn the_chart_has_the_current_table_of_permissions() {
     let mut yaml = format!("{WRITTEN_BY} src/preflight/check/grants/table.rs.\n");
     for right in RIGHTS {
         yaml += &format!(
@@ -104,7 +105,7 @@ const fn resource_in_words(resource: Resource) -> &'static str {
 }
 
 #[test]
-fn the_manual_has_the_table_of_rights() {
+fn the_manual_has_the_current_table_of_permissions() {
     const PAGE: &str = "docs/reference/permissions.md";
     const HEAD: &str = "| Needed for | Resource | Source | Destination |\n|---|---|---|---|";
     let cell = |operations: &[Operation]| match operations {
@@ -138,7 +139,7 @@ fn definition_of(table: &str) -> &str {
     }
 }
 
-/// Each key can be null, with which Helm removes a value of an earlier file.
+/// Each setting can be null, which is how Helm removes a value of an earlier file.
 fn schema_of(path: &str, key_type: &KeyType) -> Value {
     const DURATION: &str = r"^\s*(0|([0-9][0-9. ]*[a-zA-Zµ]+\s*)+)$";
     const SIZE: &str = r"^\s*[0-9.]+\s*([kKmMgGtTpP][iI]?)?[bB]?\s*$";
@@ -161,7 +162,7 @@ fn schema_of(path: &str, key_type: &KeyType) -> Value {
 }
 
 #[test]
-fn the_schema_of_the_chart_has_the_keys_of_the_program() {
+fn the_chart_schema_has_all_settings_of_the_program() {
     const SCHEMA: &str = "deploy/helm/truemirror/values.schema.json";
     const START: &str = "  \"definitions\": {\n";
 
@@ -200,9 +201,10 @@ fn the_schema_of_the_chart_has_the_keys_of_the_program() {
     );
 }
 
-/// The reader could ask for a key only if another key has some value. The schema would refuse it.
+/// The config parser might read a setting only if another one has a certain value. It would then be
+/// missing from the schema, which would reject it.
 #[test]
-fn each_key_of_the_example_is_among_the_keys() {
+fn every_setting_of_the_example_config_is_in_the_schema() {
     let keys = key_types().unwrap();
     let assignment = regex::Regex::new(r"(?m)^(?:# )?([a-z_]+) = ").unwrap();
     for found in assignment.captures_iter(&read("config/truemirror.example.toml")) {

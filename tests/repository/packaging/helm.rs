@@ -1,5 +1,5 @@
-//! The Helm chart: that Helm accepts it, that its values reach the program, and that the kustomize
-//! directories are its output. Must not need a cluster.
+//! Tests the Helm chart without a cluster: Helm must accept it, its values must reach the program,
+//! and the kustomize directories must match its output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +17,7 @@ const STRIMZI: &str = "deploy/helm/examples/strimzi.yaml";
 const PAIR: &str = "deploy/helm/examples/pair.yaml";
 const MANY_VALUES: &str = "tests/deploy/values.yaml";
 
-/// Runs a script of the repository. Helm gets no cluster of the user.
+/// Runs a script of the repository, without access to the user's cluster.
 fn script(name: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(root().join(name));
     command.args(arguments).current_dir(root());
@@ -36,7 +36,8 @@ fn template(values: &str, options: &[&str]) -> Output {
     script("tests/deploy/tool", &[&words[..], options].concat())
 }
 
-/// The resources of a release as kubectl reads them. The API's schemas accept all of its own kinds.
+/// The resources of a release as kubectl reads them. The built-in kinds are validated against the
+/// Kubernetes schemas.
 fn release(values: &str, options: &[&str]) -> Vec<Value> {
     let directory = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
@@ -177,14 +178,14 @@ fn values_reach_the_program_and_the_pods() {
 }
 
 #[test]
-fn the_values_of_the_manual_give_a_configuration() {
+fn the_values_in_the_manual_render_a_valid_configuration() {
     let page = fs::read_to_string(root().join("docs/guide/kubernetes.md")).unwrap();
     let (_, rest) = page.split_once("```yaml\n").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), rest.split_once("```").unwrap().0).unwrap();
     let all = release(file.path().to_str().unwrap(), &[]);
     assert_eq!(configuration(&all).mirrors.len(), 1);
-    // A cluster without operators does not know their kinds.
+    // A cluster without these operators does not know their kinds.
     assert!(of_kind(&all, "ServiceMonitor").is_empty() && of_kind(&all, "KafkaUser").is_empty());
 }
 
@@ -201,7 +202,7 @@ fn pods_restart_only_for_tables_that_a_reload_ignores() {
 }
 
 #[test]
-fn values_with_which_no_pod_works_are_refused_by_name() {
+fn invalid_helm_values_are_rejected_with_the_name_of_the_value() {
     for (change, wanted) in [
         ("image.repository=", "image.repository is missing"),
         (
@@ -252,7 +253,7 @@ fn values_with_which_no_pod_works_are_refused_by_name() {
 }
 
 #[test]
-fn a_site_that_takes_over_gets_the_address_of_its_pod() {
+fn a_site_with_takeover_gets_the_address_of_its_pod() {
     let with =
         |bind: &str| format!("site=east,config.site.east.destination.takeover.bind={bind}:9096");
     let brokers = "networkPolicy.brokers[0].ipBlock.cidr=10.0.0.0/8";
@@ -291,7 +292,7 @@ fn file_of(all: &[Value]) -> &str {
     data["truemirror.toml"].as_str().unwrap()
 }
 
-/// Runs the program with the file of a release.
+/// Runs the program with the configuration file of a release.
 fn run_with_file(all: &[Value], arguments: &[&str]) -> Output {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, file_of(all)).unwrap();
@@ -350,7 +351,7 @@ fn assert_same_rights(values: &str, work: &str, side: &str) {
 }
 
 #[test]
-fn the_user_has_the_rights_that_check_prints() {
+fn the_kafka_user_has_the_permissions_that_check_prints() {
     let groups = "mirror.groups.include={billing,shop-.*}";
     let takeover = "destination.takeover.controllers=c:9093,destination.takeover.broker_id=900,\
                     destination.takeover.bind=0.0.0.0:9096";
@@ -380,7 +381,7 @@ fn the_user_has_the_rights_that_check_prints() {
 }
 
 #[test]
-fn each_site_of_the_pair_has_its_direction_and_its_files() {
+fn each_site_of_a_pair_gets_its_own_mirror_and_tls_files() {
     for (site, mirror) in [("west", "east-to-west"), ("east", "west-to-east")] {
         let own_values = format!("deploy/helm/examples/pair-{site}.yaml");
         let all = resources(PAIR, &["--values", &own_values]);
@@ -399,7 +400,7 @@ fn each_site_of_the_pair_has_its_direction_and_its_files() {
 }
 
 #[test]
-fn the_check_before_an_upgrade_has_the_image_and_the_files_of_the_pods() {
+fn the_pre_upgrade_check_uses_the_same_image_and_mounts_as_the_pods() {
     let all = release(MANY_VALUES, &["--is-upgrade"]);
     let [check, process] =
         ["Job", "StatefulSet"].map(|kind| &of_kind(&all, kind)[0]["spec"]["template"]["spec"]);
@@ -414,7 +415,7 @@ fn the_check_before_an_upgrade_has_the_image_and_the_files_of_the_pods() {
 }
 
 #[test]
-fn the_check_before_an_upgrade_finds_what_the_schema_cannot() {
+fn the_pre_upgrade_check_finds_errors_that_the_schema_cannot() {
     for (change, exit_code) in [("replicas=1", 0), ("config.limits.memory=1KiB", 78)] {
         let options = [
             "--is-upgrade",
@@ -433,7 +434,7 @@ fn the_check_before_an_upgrade_finds_what_the_schema_cannot() {
 }
 
 #[test]
-fn each_alert_sees_only_its_release() {
+fn each_alert_selects_only_the_metrics_of_its_helm_release() {
     let settings = "serviceMonitor.enabled=true,prometheusRule.enabled=true,\
                     prometheusRule.disabled={TruemirrorLag}";
     let all = resources(ONE, &["--set", settings]);

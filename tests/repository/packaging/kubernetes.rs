@@ -1,6 +1,6 @@
-//! The manifests for Kubernetes: that its API takes them, and that mounts, rights and ports are
-//! those of the program. Must not need a cluster. No package has the schemas of Strimzi and of the
-//! Prometheus operator: the tests here look at their resources themselves.
+//! Tests the Kubernetes manifests without a cluster: they must match the API schemas, and their
+//! mounts, Kafka permissions and ports must match the program. No package has the schemas of
+//! Strimzi and the Prometheus operator, so these tests check those resources directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -32,7 +32,8 @@ pub(super) fn rendered(set: &str) -> Vec<Value> {
     kustomized(&root().join("deploy/kubernetes").join(set))
 }
 
-/// A directory as kustomize renders it. The API's schemas accept all of its own kinds.
+/// A directory as kustomize renders it. The built-in kinds are validated against the Kubernetes
+/// schemas.
 pub(super) fn kustomized(directory: &Path) -> Vec<Value> {
     let packages = run(&root().join("tests/deploy/kubernetes-tools"), &[], root());
     let packages = PathBuf::from(packages.trim());
@@ -83,7 +84,7 @@ pub(super) fn files(security: &Security) -> Vec<PathBuf> {
 }
 
 #[test]
-fn each_process_starts_with_the_files_and_ports_that_it_is_given() {
+fn each_pod_has_the_files_and_ports_that_its_configuration_uses() {
     for set in ["one", "strimzi"] {
         let all = rendered(set);
         let config = configuration(&all);
@@ -105,7 +106,7 @@ fn each_process_starts_with_the_files_and_ports_that_it_is_given() {
             assert_eq!(port("listener"), config.listener.bind.port());
             assert_eq!(port("http"), config.http.bind.port());
             assert!(!config.listener.bind.ip().is_loopback());
-            // Its host name is the address for the others, so the Service must give it one.
+            // Other processes reach it by its host name, so the Service must give it one.
             assert_eq!(config.listener.advertised, None);
             assert_eq!(pod["setHostnameAsFQDN"], true);
             let service = of_kind(&all, "Service")[0];
@@ -147,7 +148,7 @@ pub(super) fn is_mounted(file: &Path, pod: &Value) -> bool {
 }
 
 #[test]
-fn each_process_stands_beside_the_broker_whose_id_it_has() {
+fn each_pod_is_scheduled_next_to_the_broker_whose_id_it_has() {
     let all = rendered("strimzi");
     let mut beside = BTreeSet::new();
     for process in of_kind(&all, "StatefulSet") {
@@ -176,7 +177,7 @@ fn each_process_stands_beside_the_broker_whose_id_it_has() {
 /// Operations by type and name of the resource.
 type Rights = BTreeMap<(String, String), BTreeSet<String>>;
 
-/// The rights in the commands of docs/reference/permissions.md for one side.
+/// The permissions in the commands of docs/reference/permissions.md for one side.
 fn documented(side: &str) -> Rights {
     let page = std::fs::read_to_string(root().join("docs/reference/permissions.md")).unwrap();
     let mut rights = Rights::new();
@@ -201,7 +202,7 @@ fn documented(side: &str) -> Rights {
 }
 
 #[test]
-fn a_user_of_strimzi_has_exactly_the_documented_rights() {
+fn the_strimzi_user_has_exactly_the_documented_permissions() {
     for (set, side) in [("strimzi", "$DESTINATION"), ("strimzi/source", "$SOURCE")] {
         let all = rendered(set);
         let user = of_kind(&all, "KafkaUser")[0];
@@ -223,7 +224,7 @@ fn a_user_of_strimzi_has_exactly_the_documented_rights() {
 }
 
 #[test]
-fn topics_metrics_and_labels_fit_together() {
+fn the_service_monitor_matches_the_service_and_kafka_topics_are_unmanaged() {
     for set in SETS {
         for resource in rendered(set) {
             let metadata = &resource["metadata"];

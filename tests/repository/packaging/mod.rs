@@ -1,4 +1,5 @@
-//! Packages, the container image and the files in `deploy/`.
+//! Tests of everything that ships truemirror: the packages, the container image, the Helm chart,
+//! the systemd unit and the other files in `deploy/`.
 
 mod compose;
 mod dockerfile;

@@ -1,6 +1,6 @@
-//! The packages that `deploy/packages` builds, here of the debug build: what is inside, and that
-//! each part works. Must not need a broker, nor change the system. `tests/deploy/install` installs
-//! them.
+//! Builds the Debian package and the archive from the debug build with `deploy/packages`, and
+//! checks that they are complete and that each part works. It needs no broker and installs nothing;
+//! `tests/deploy/install` tests the installation.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,7 +31,7 @@ fn run(program: &str, arguments: &[&str], directory: &Path) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The file of a directory whose name has this end.
+/// The file in a directory whose name has this suffix.
 fn ending(directory: &Path, end: &str) -> PathBuf {
     let mut entries = fs::read_dir(directory).unwrap();
     let found = entries.find_map(|entry| {
@@ -42,7 +42,7 @@ fn ending(directory: &Path, end: &str) -> PathBuf {
 }
 
 #[test]
-fn packages_have_the_program_and_all_that_belongs_to_it() {
+fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let output = scratch.path().join("packages");
@@ -121,7 +121,7 @@ fn the_tree_is_complete(tree: &Path) {
     );
 }
 
-/// Asks the installed file as bash does at the tab key.
+/// Calls the packaged completion script as bash does on the tab key.
 fn the_completion_completes(tree: &Path) {
     const ASK: &str = "source usr/share/bash-completion/completions/truemirror
         COMP_WORDS=(truemirror \"$@\") COMP_CWORD=$#

@@ -1,5 +1,6 @@
-//! `deploy/release` in a small repository of its own: the chart, the order of publishing, and the
-//! refusals. Stand-ins take the place of each program that would use the network.
+//! Runs `deploy/release` in a small scratch repository, and checks the chart, the order of
+//! publishing, and the cases that it rejects. Stub scripts replace every program that would use the
+//! network.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -24,7 +25,7 @@ esac
 struct Checkout(TempDir);
 
 impl Checkout {
-    /// A tagged checkout with the real chart, and stand-ins for the files of both processors.
+    /// A tagged checkout with the real chart, and dummy artifacts for both architectures.
     fn ready_to_publish() -> Self {
         let checkout = Self(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
         for name in ["bin/gh", "bin/buildah", "tests/deploy/tool"] {
@@ -83,7 +84,7 @@ fn the_chart_starts_the_image_of_its_release() {
 }
 
 #[test]
-fn a_release_has_all_files_of_its_version_and_appears_last() {
+fn a_release_is_published_last_with_all_files_of_its_version() {
     let checkout = Checkout::ready_to_publish();
     checkout.succeed("echo old >target/artifacts/truemirror_0.0.1_amd64.deb; release publish");
     let calls = checkout.take_calls();
@@ -136,7 +137,7 @@ fn nothing_is_sent_if_the_release_exists_or_may_exist() {
 }
 
 #[test]
-fn a_wrong_or_incomplete_release_is_refused_before_any_request() {
+fn a_wrong_or_incomplete_release_is_rejected_before_any_request() {
     for (fault, reason) in [
         ("set -- --tag v0.0.1", "the tag is v0.0.1, but Cargo.toml"),
         ("set -- --repository acme/other", "run the step chart"),

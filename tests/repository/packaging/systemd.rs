@@ -1,4 +1,4 @@
-//! The systemd unit: its restrictions and its command. Needs `systemd-analyze`, but no running
+//! Tests the systemd unit: its sandboxing and its commands. Needs `systemd-analyze`, but no running
 //! systemd.
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ fn settings() -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_process_is_kept_from_what_it_does_not_need() {
+fn the_systemd_unit_sandboxes_the_process() {
     let settings = settings();
     for wanted in [
         "DynamicUser=yes",
@@ -57,14 +57,14 @@ fn the_process_is_kept_from_what_it_does_not_need() {
             .any(|(found, set)| found == name && set == value);
         assert!(found, "{wanted} is missing");
     }
-    // No place to write to.
+    // No writable directory.
     for name in ["ReadWritePaths", "StateDirectory", "LogsDirectory"] {
         assert!(settings.iter().all(|(found, _)| found != name), "{name}");
     }
 }
 
 #[test]
-fn it_starts_the_daemon_and_not_again_where_that_does_not_help() {
+fn systemd_does_not_restart_the_daemon_after_a_usage_or_configuration_error() {
     let settings = settings();
     let only = |name: &str| {
         let mut found = settings.iter().filter(|(found, _)| found == name);
@@ -87,7 +87,7 @@ fn it_starts_the_daemon_and_not_again_where_that_does_not_help() {
 }
 
 #[test]
-fn a_reload_tests_the_file_of_the_daemon_before_the_signal() {
+fn a_systemd_reload_checks_the_configuration_file_before_sending_the_signal() {
     let settings = settings();
     let first = |name: &str| &settings.iter().find(|(found, _)| found == name).unwrap().1;
 
@@ -116,7 +116,7 @@ fn system_calls(name: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_filter_of_system_calls_lets_a_token_command_run() {
+fn the_system_call_filter_lets_a_token_command_run() {
     let mut allowed = BTreeSet::new();
     let settings = settings();
     // systemd applies the lines in their order.

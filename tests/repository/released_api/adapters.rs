@@ -1,5 +1,6 @@
-//! The released parser, listener and HTTP endpoint work through their adapters. Must not need a
-//! broker.
+//! The released Rust API keeps its old types, and adapters convert them to the current ones. These
+//! tests check that the command line parser, the listener and the HTTP endpoint work through those
+//! adapters. They need no broker.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -29,7 +30,7 @@ fn parse(line: &str) -> (Command, cli::Flags) {
 }
 
 #[test]
-fn the_parser_gives_the_later_flags_beside_the_command() {
+fn the_released_parser_returns_newer_flags_separately_from_the_command() {
     let (command, flags) = parse("truemirror recover --mirror m --topics a --yes --json");
     assert!(matches!(command, Command::Recover(_)), "{command:?}");
     assert!(flags.removal.yes && flags.removal.json);
@@ -63,7 +64,7 @@ async fn get(address: SocketAddr, path: &str, token: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_http_endpoint_shows_its_sources_only_for_its_token() {
+async fn the_released_http_endpoint_requires_its_bearer_token() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "secret\n").unwrap();
     let access = Access {
@@ -120,7 +121,7 @@ impl Service for EmptyService {
     }
 }
 
-/// Writes a certificate for 127.0.0.1 that is its own authority.
+/// Writes a self-signed certificate for 127.0.0.1.
 fn self_signed(directory: &Path) -> Identity {
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let identity = Identity {

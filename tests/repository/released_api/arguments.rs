@@ -1,5 +1,6 @@
-//! Arguments that need a coercion or an inference. `caller.rs.in` passes each argument in its exact
-//! type, so it does not notice if a parameter becomes generic.
+//! Checks that calls to the released Rust API which rely on coercion or type inference still
+//! compile. `caller.rs.in`, which uses the whole API, passes each argument in its exact type, so it
+//! does not notice if a parameter becomes generic.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use truemirror::domain::state_log::StateRecord;
 use truemirror::kafka::dial::Secured;
 
 #[test]
-fn secured_takes_a_security_behind_any_pointer() {
+fn secured_accepts_security_settings_through_any_pointer_type() {
     const LIMIT: Duration = Duration::from_secs(1);
     let mut security = Security::parse("f", "protocol = 'SSL'").unwrap();
     let shared = Arc::new(security.clone());

@@ -1,4 +1,6 @@
-//! The released `Config` has no fields for later keys, but loses none of them.
+//! The `Config` type of the released Rust API is frozen, so it has no fields for settings that were
+//! added later. These tests check that such settings still survive its conversion to the current
+//! type (`plain::Config`).
 
 use truemirror::config::{AclFilter, Config, NamePatterns, Sasl, SecretSource, Security};
 use truemirror::security::read_secret;
@@ -74,7 +76,7 @@ fn parse_both(text: &str) -> (Config, plain::Config) {
 }
 
 #[test]
-fn a_configuration_comes_back_with_all_keys() {
+fn converting_the_released_config_keeps_all_newer_settings() {
     for text in [&file_with_later_keys(), PAIR] {
         let (released, expected) = parse_both(text);
         assert_eq!(plain::Config::from(released), expected);
@@ -82,7 +84,7 @@ fn a_configuration_comes_back_with_all_keys() {
 }
 
 #[test]
-fn the_later_keys_outlast_the_change_of_a_field() {
+fn newer_settings_survive_changes_to_the_fields_of_the_released_config() {
     let (mut released, mut expected) = parse_both(&file_with_later_keys());
     released.mirrors[0].name = "renamed".to_owned();
     expected.mirrors[0].name = "renamed".to_owned();
@@ -112,7 +114,7 @@ fn the_later_keys_outlast_the_change_of_a_field() {
 }
 
 #[test]
-fn a_login_comes_back_with_all_keys() {
+fn converting_the_released_security_type_keeps_all_authentication_settings() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let properties = "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.username=u\n\
                       sasl.password=p\nssl.ca.pem=x\nssl.keystore.location=k.p12\n\
@@ -143,7 +145,7 @@ fn a_keytab_is_not_read_as_a_password() {
 }
 
 #[test]
-fn the_released_fingerprint_has_the_prefix_but_no_other_later_key() {
+fn the_released_fingerprint_includes_the_topic_prefix_but_not_the_start() {
     let text = file_with_later_keys();
     let fingerprint = |text: &str| Config::parse("f", text).unwrap().fingerprint();
 
@@ -158,7 +160,7 @@ fn the_released_fingerprint_has_the_prefix_but_no_other_later_key() {
 }
 
 #[test]
-fn a_list_that_a_program_has_made_matches_the_names_of_copies() {
+fn topic_patterns_added_in_code_match_the_prefixed_names() {
     let text = r#"
 destination.bootstrap_servers = ["d:1"]
 

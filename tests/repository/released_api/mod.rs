@@ -1,6 +1,6 @@
-//! The released Rust API neither shrinks nor grows. `caller.rs.in` uses all of it as of commit
-//! a15f72d. It stops compiling when an item loses its path, a signature changes, or an exhaustive
-//! type gets a variant or a field.
+//! Checks that the released Rust API neither shrinks nor grows. `caller.rs.in` uses all of it as of
+//! commit a15f72d. It stops compiling when an item loses its path, a signature changes, or an
+//! exhaustive type gets a variant or a field.
 
 mod adapters;
 mod arguments;
@@ -57,7 +57,7 @@ fn the_root_exports_no_new_name() {
     assert_eq!(count, CALLER.matches("\nuse ").count());
 }
 
-/// True if `src/api` exports a frozen copy under this name, so that the type of the member may
+/// True if `src/api` exports a frozen copy under this name, so that the workspace crate's type may
 /// grow.
 fn is_frozen(module: &str, name: &str) -> bool {
     let export = Regex::new(&format!(r"pub use crate::legacy::[^;]*\b{name}\b")).unwrap();

@@ -1,5 +1,5 @@
-//! The methods of a type form no circle between files. An `impl` block needs no import, so the
-//! rules of imports do not see these circles.
+//! Checks that the methods of a type that are spread over several files do not call each other in a
+//! cycle. An `impl` block needs no import, so the check for import cycles does not see these.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,8 +48,8 @@ fn names<'t>(pattern: &Regex, text: &'t str) -> BTreeSet<&'t str> {
     found.map(|found| found.get(1).unwrap().as_str()).collect()
 }
 
-/// The blocks of each type, by the type's name and the file that defines it. Of several types with
-/// one name, the nearest is meant.
+/// The blocks of each type, by the type's name and the file that defines it. If several types have
+/// the same name, the nearest one is used.
 fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
     let definition = Regex::new(r"(?:struct|enum) ([A-Z]\w*)").unwrap();
     let header = Regex::new(r"^impl(?:<[^{]*?>)?\s+(?:([^{]*?)\sfor\s+)?(?:\w+::)*(\w*)").unwrap();
@@ -90,8 +90,8 @@ fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
     blocks
 }
 
-/// Describes the calls that are part of a circle. A call counts if its receiver is `self`, or a
-/// name that the file declares with this type.
+/// Describes the calls that are part of a cycle. A call counts if its receiver is `self`, or a name
+/// that the file declares with this type.
 fn circles_of_calls(files: &[File]) -> Vec<String> {
     let method = Regex::new(r"(?m)^    (?:\S+ )*fn (\w+)").unwrap();
     let mut faults = Vec::new();
@@ -159,12 +159,12 @@ fn circles_of_calls(files: &[File]) -> Vec<String> {
 }
 
 #[test]
-fn methods_in_several_files_do_not_call_each_other_in_a_circle() {
+fn methods_in_several_files_do_not_call_each_other_in_a_cycle() {
     report(&circles_of_calls(&product()));
 }
 
 #[test]
-fn a_type_that_routes_has_its_methods_in_one_file() {
+fn top_level_routing_types_have_all_their_methods_in_one_file() {
     let files = product();
     let blocks = blocks(&files);
     let mut faults = Vec::new();
@@ -184,7 +184,7 @@ fn a_type_that_routes_has_its_methods_in_one_file() {
 }
 
 #[test]
-fn circles_of_calls_are_found() {
+fn call_cycles_between_files_are_detected() {
     let first =
         "struct A;\nimpl A {\n    fn one(&self) {\n        self\n            .two();\n    }\n}";
     for (more, body, faults) in [

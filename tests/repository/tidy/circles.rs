@@ -1,11 +1,11 @@
-//! Finds circles in a graph of files.
+//! Finds dependency cycles in a graph of files, for the checks of imports and of method calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// For each file, the files that it uses.
 pub(super) type Graph = BTreeMap<String, BTreeSet<String>>;
 
-/// Leaves the files that use each other in a circle, and files between two circles.
+/// Keeps only the files that are part of a cycle, or lie between two cycles.
 pub(super) fn keep_circles(graph: &mut Graph) {
     loop {
         let before = graph.len();
@@ -22,7 +22,7 @@ pub(super) fn keep_circles(graph: &mut Graph) {
 }
 
 #[test]
-fn circles_are_found() {
+fn dependency_cycles_are_detected() {
     let imports = [("a", "b"), ("b", "c"), ("c", "b"), ("c", "d"), ("d", "e")];
     let mut circles = Graph::new();
     for (importer, imported) in imports {

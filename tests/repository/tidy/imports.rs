@@ -1,4 +1,5 @@
-//! The imports inside a crate form no circle.
+//! Checks that the modules of each folder in `src` do not import each other in a cycle. It parses
+//! the `crate::`, `self::` and `super::` paths from the source text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,8 @@ fn name_length(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
-/// Reads the path at the start of `text` into `found`, a path for each name in braces, all behind
-/// `before`. Returns the rest.
+/// Parses the path at the start of `text` into `found`, one path for each name in braces, each
+/// prefixed with `before`. Returns the rest.
 fn read_path<'t>(mut text: &'t str, before: &[&'t str], found: &mut Vec<Vec<&'t str>>) -> &'t str {
     let mut path = before.to_vec();
     loop {
@@ -63,7 +64,7 @@ fn paths<'t>(code: &'t str, module: &[&'t str]) -> Vec<Vec<&'t str>> {
 }
 
 #[test]
-fn files_of_a_folder_do_not_import_each_other_in_a_circle() {
+fn files_of_a_folder_do_not_import_each_other_in_a_cycle() {
     let files = files("src", ".rs");
     let modules: Vec<_> = files.iter().map(|(name, _)| module_path(name)).collect();
     let mut folders: BTreeMap<String, Graph> = BTreeMap::new();
@@ -95,7 +96,7 @@ fn files_of_a_folder_do_not_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn the_reader_of_paths_reads_them() {
+fn the_import_parser_resolves_nested_and_relative_paths() {
     let code = "use super::{a, b::{C, D as E,}, f};\nuse crate::g::h;\nself::i::j::<K>();\nuse super::super::l;\n$crate::m!();";
     let found: BTreeSet<_> = paths(code, &["x", "y"])
         .into_iter()

@@ -1,4 +1,5 @@
-//! Rules of the code, one test for each rule. This file has the rules for single files.
+//! Lints for this repository's own coding rules, one test for each rule. This file has the rules
+//! for single files, such as no I/O in pure crates. The submodules check for cycles between files.
 
 mod calls;
 mod circles;
@@ -24,7 +25,8 @@ const IMPURE: &[&str] = &[
     "SystemTime",
 ];
 
-/// The rules of `readiness` share a crate with its reads, so no manifest keeps these from them.
+/// The rules of `readiness` share a crate with the code that reads the clusters, so no manifest
+/// keeps these out of them.
 const REQUESTS: &str = r"\b(async|await|tokio|futures|truemirror_host|crate::(read|loss|inspector)|Cluster|ClusterReader|Connection|Handle|Pairing)\b";
 
 fn sources() -> Vec<(String, String)> {
@@ -60,7 +62,7 @@ fn domain_wire_and_the_rules_of_readiness_are_pure() {
 }
 
 #[test]
-fn each_code_of_a_finding_is_in_a_table_test_or_a_stored_output() {
+fn each_readiness_finding_code_is_covered_by_a_test() {
     let (tests, rules): (Vec<_>, Vec<_>) = files("src/readiness/rules", ".rs")
         .into_iter()
         .partition(|(name, _)| name.contains("/tests/"));
@@ -81,7 +83,7 @@ fn each_code_of_a_finding_is_in_a_table_test_or_a_stored_output() {
 }
 
 #[test]
-fn every_source_file_opens_with_its_duty() {
+fn every_source_file_starts_with_a_module_comment() {
     let faults: Vec<_> = sources()
         .into_iter()
         .filter(|(_, text)| !text.starts_with("//! "))
@@ -91,7 +93,7 @@ fn every_source_file_opens_with_its_duty() {
 }
 
 #[test]
-fn nothing_is_left_for_later() {
+fn no_source_file_has_unfinished_work_markers_or_ignored_tests() {
     // Built from parts, so that this file does not find itself.
     let words = [
         ["TO", "DO"],
@@ -117,9 +119,9 @@ fn nothing_is_left_for_later() {
     report(&faults);
 }
 
-/// These tests run the program, which has the clouds' real addresses.
+/// These tests run the program, which contains the cloud providers' real addresses.
 #[test]
-fn no_test_of_the_program_configures_a_cloud_login() {
+fn no_integration_test_configures_cloud_provider_authentication() {
     // Built from parts, so that this file does not find itself.
     let words = [
         ["oauth_", "provider"].concat(),
@@ -140,7 +142,7 @@ fn only_the_tests_of_the_released_api_use_its_paths() {
         "tests/repository/released_api/",
         "tests/with_brokers/security/released_program.rs",
     ];
-    // The targets of log lines look like these paths, but stand in strings.
+    // Log targets look like these paths, but are in strings.
     let string_or_comment = Regex::new(r#""(\\.|[^"\\])*"|//.*"#).unwrap();
     let released_path = Regex::new(r"\btruemirror::|\b(use|crate) truemirror\b").unwrap();
 

@@ -1,4 +1,5 @@
-//! Reads source files for the rules: product code without comments and without items for tests.
+//! Reads source files for the repository's lints, and strips comments and `#[cfg(test)]` items so
+//! that only production code is left.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,8 +11,8 @@ pub(crate) fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Files below `dir` whose names end with `suffix`, build output aside, as (path from the root,
-/// text).
+/// The files below `dir` whose names end with `suffix`, except build output, as (path from the
+/// root, text).
 pub(crate) fn files(dir: &str, suffix: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut open = vec![root().join(dir)];
@@ -115,7 +116,7 @@ pub(crate) fn code_text(text: &str) -> String {
 }
 
 #[test]
-fn product_code_behind_an_item_for_tests_is_read() {
+fn production_code_after_a_test_only_item_is_kept() {
     let text = r#"#[cfg(test)]
 use a::B;
 first("http://host", second); // comment
