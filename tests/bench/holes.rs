@@ -1,17 +1,18 @@
-//! Sources with holes for `tests/bench/holes`, and the bare loops that a copy of them is compared
-//! with: the same requests as truemirror's, each awaited before the next, by somebody who fetches
-//! nothing and is alone on the topic. Must not be part of the product.
+//! A tool for the benchmark `tests/bench/holes`. It creates source topics with *holes*, offsets
+//! without a visible record. It also provides the baseline for mirroring them: a bare loop that
+//! sends the same requests as truemirror, one at a time, but fetches nothing.
 //!
 //! `holes source KIND SERVERS TOPIC COUNT RECORD_BYTES NOW_MS` fills a topic:
-//! - `transactions`: COUNT committed transactions in each partition, one record and its marker
-//!   each, one behind the other;
+//! - `transactions`: COUNT consecutive committed transactions in each partition, each with one
+//!   record and its marker;
 //! - `aborted`: one transaction of COUNT records in partition 0, and the marker that aborts it;
 //! - `prefix`: partition 0 starts at offset COUNT, where it has one record.
 //!
 //! `holes loop KIND SERVERS TOPIC COUNT RECORD_BYTES NOW_MS` appends as many offsets of that kind
-//! at the destination: for `transactions` a Produce and then a control batch, for `aborted` COUNT
-//! control batches in requests of 5,000, for `prefix` batches of empty records, five in flight.
-//! Says `ready`, begins with a line on standard input, says `done`, and ends with the next line.
+//! on the destination: for `transactions` a Produce and then a control batch, for `aborted` COUNT
+//! control batches in requests of 5,000, for `prefix` batches of empty records, five in flight. It
+//! prints `ready`, waits for a line on standard input, runs, prints `done`, and exits on the next
+//! line.
 
 #![expect(
     clippy::unwrap_used,
@@ -58,25 +59,24 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// From version 12 on a broker asks the transaction's coordinator about a partition that it does
-/// not know of, whatever it is configured to.
+/// From version 12 on, a broker checks an unknown partition with the transaction coordinator,
+/// regardless of its configuration.
 const PRODUCE_VERSION: i16 = 11;
 const MARKERS_VERSION: i16 = 1;
 
 /// Records in a batch of the aborted transaction.
 const ABORTED_BATCH: usize = 1_000;
 
-/// Control batches in a request, as truemirror's in a wide hole.
+/// Control batches per request, the same as truemirror uses for a wide hole.
 const MARKERS_PER_REQUEST: usize = 5_000;
 
 /// The number of requests that truemirror and Kafka's own producer keep in flight.
 const IN_FLIGHT: usize = 5;
 
-/// Bytes of a batch of empty records at most: Kafka's default for topics.
+/// The maximum size of a batch of empty records: Kafka's default for topics.
 const BATCH_BYTES: usize = 1 << 20;
 
-// A loop whose thread hands every request to another thread would be slower than what it is to
-// measure.
+// Single-threaded, because handing every request to another thread would slow down the baseline.
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let args: Vec<String> = std::env::args().collect();
@@ -130,8 +130,8 @@ enum Step {
 }
 
 impl Job {
-    /// The source's transactions, all partitions side by side. A broker takes one transactional
-    /// producer in a request only.
+    /// The source's transactions, for all partitions at once. A broker accepts only one
+    /// transactional producer per request.
     fn transactions(&self, partitions: &[i32]) -> Vec<Step> {
         let mut steps = Vec::new();
         let producer = producer_id(0);
@@ -239,7 +239,7 @@ impl Job {
         topic_id: TopicId,
     ) -> ProduceRequest {
         ProduceRequest {
-            // Heeded only where a batch is transactional: then there must be one.
+            // Required for transactional batches, and ignored otherwise.
             transactional_id: Some("bench".into()),
             acks: 1,
             timeout_ms: 30_000,
@@ -348,9 +348,8 @@ fn line() {
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
 
-/// Sends everything over one connection without waiting for answers, in versions that
-/// [`Connection`] would not choose. The broker takes the next request of a connection when it has
-/// answered the one before, so their order is kept.
+/// Pipelines all requests over one connection, in versions that [`Connection`] would not choose.
+/// The broker handles the requests of a connection one at a time, so their order is kept.
 async fn pipe(address: &str, steps: &[Step]) {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();

@@ -1,5 +1,5 @@
-//! Measures the cost of joining batches, by codec and size. Needs no broker. Must not be part of
-//! the product.
+//! A microbenchmark for the CPU cost of merging (*joining*) small record batches into larger ones,
+//! by codec and batch size. It needs no broker.
 //!
 //! `cargo run --release --features bench --bin joins`
 

@@ -1,6 +1,6 @@
-//! The limit of the benchmark: a bare loop that fetches batches, gives them the header of an
-//! idempotent producer and appends them. It decides nothing and joins nothing. Must not be part of
-//! the product.
+//! The baseline of the throughput benchmark: a bare loop that fetches batches, gives them the
+//! header of an idempotent producer and appends them, with no checks and no merging. It is
+//! unrelated to the command `truemirror replay`.
 //!
 //! `replay SOURCE DESTINATION TOPIC ACKS`, for a source with one broker. Ends when standard input
 //! is closed.
@@ -44,8 +44,8 @@ const BATCH_BYTES: usize = 64 << 20;
 /// remembers as many batches of a producer.
 const IN_FLIGHT: usize = 5;
 
-/// With acks=all a connection stands still until the followers have what it carries, so a broker
-/// gets three.
+/// With acks=all a connection is blocked until the followers have its records, so each broker gets
+/// three connections.
 const LANES_ACKS_ALL: i32 = 3;
 
 type Batch = [Bytes; 2];
