@@ -1,9 +1,9 @@
-//! Walks record batches of format 2 by their 61-byte headers, and gives them a new header for
-//! Produce or for a follower. Must not look into the records (see [`super::records`]) and must not
-//! copy them.
+//! Iterates over Kafka record batches (format 2) by their 61-byte headers, and rewrites a header so
+//! that the batch can be sent in a Produce request or served to a follower. The records are neither
+//! parsed (see [`super::records`]) nor copied.
 //!
-//! Layout and CRC range: `DefaultRecordBatch` of Kafka. Base offset, length, leader epoch and magic
-//! lie outside the CRC, which is a CRC-32C of everything from the attributes to the end.
+//! The layout follows Kafka's `DefaultRecordBatch`. The CRC is a CRC-32C of everything from the
+//! attributes to the end, so it does not cover the base offset, length, leader epoch and magic.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -38,12 +38,12 @@ pub struct RawBatch {
 }
 
 impl RawBatch {
-    /// The records behind the header, compressed as [`BatchHeader::codec`] says.
+    /// The records after the header, compressed as [`BatchHeader::codec`] says.
     pub fn payload(&self) -> Bytes {
         self.bytes.slice(HEADER_BYTES.min(self.bytes.len())..)
     }
 
-    /// The CRC-32C that the header carries; the walk has compared it with the bytes.
+    /// The CRC-32C in the header, which `Batches` has already verified.
     pub fn crc(&self) -> u32 {
         self.bytes
             .get(BYTES_TO_MAGIC..)
@@ -58,7 +58,7 @@ pub enum BatchErrorKind {
     /// The length field is negative or smaller than a header.
     #[error("impossible batch length {length}")]
     Length {
-        /// The length field, which counts the bytes behind itself.
+        /// The length field, which counts the bytes after it.
         length: i32,
     },
     /// A message set of format 0 or 1 (before Kafka 0.11), which this program does not convert.
@@ -73,23 +73,23 @@ pub enum BatchErrorKind {
         /// The magic byte.
         magic: i8,
     },
-    /// Larger than the caller takes.
+    /// The batch is larger than the caller's limit.
     #[error("batch of {size_bytes} bytes is larger than the limit of {limit_bytes} bytes")]
     TooLarge {
         /// Bytes of the whole batch.
         size_bytes: usize,
-        /// The limit given to the walk.
+        /// The limit given to `Batches`.
         limit_bytes: usize,
     },
-    /// The bytes have changed since they were written. Another fetch may bring good ones.
+    /// The bytes are corrupt. Fetching them again may help.
     #[error("CRC mismatch: the header says {stored:#010x}, the bytes give {computed:#010x}")]
     Crc {
         /// From the header.
         stored: u32,
-        /// Of the bytes.
+        /// Computed from the bytes.
         computed: u32,
     },
-    /// Negative, or so large that the batch would end behind the largest offset.
+    /// The offsets are negative, or so large that the batch would end beyond the largest offset.
     #[error("impossible offsets: base offset {base_offset}, last offset delta {last_offset_delta}")]
     Offsets {
         /// From the header.
@@ -107,38 +107,38 @@ pub enum BatchErrorKind {
         record_count: i32,
         /// From the header.
         last_offset_delta: i32,
-        /// Bytes behind the header.
+        /// The number of bytes after the header.
         payload_bytes: usize,
     },
 }
 
-/// A fault and its position.
+/// An invalid batch and its position.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("batch at offset {base_offset} (byte {position}): {fault}")]
 pub struct BatchError {
-    /// Base offset as the bytes say; under a CRC fault it proves nothing.
+    /// The base offset in the header. It is unreliable after a CRC error.
     pub base_offset: i64,
     /// First byte of the batch in the buffer.
     pub position: usize,
-    /// The fault.
+    /// What is wrong with the batch.
     pub fault: BatchErrorKind,
 }
 
-/// The last batch of a buffer is not complete. This is normal, because the broker cuts at the fetch
-/// size.
+/// The last batch of a buffer is incomplete. This is normal, because the broker truncates the
+/// response at the fetch size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CutOff {
-    /// How many bytes of it are there.
+    /// The number of its bytes that are in the buffer.
     pub available_bytes: usize,
-    /// How many it has in all, at most the walk's limit; `None` if even its length was cut off.
-    /// If it is also the first batch of the response, the fetch size must grow to this.
+    /// Its total size, at most the limit of `Batches`; `None` if even its length field is
+    /// incomplete. If it is also the first batch of the response, the fetch size must grow to this.
     pub wanted_bytes: Option<usize>,
 }
 
 /// Iterates over the batches of one buffer.
 ///
-/// Good batches before a bad one are yielded; the bad one is the last item. A cut-off batch ends
-/// the walk without an error and shows up in [`Batches::cut_off`].
+/// Valid batches are yielded up to the first invalid one, whose error is the last item. A truncated
+/// batch ends the iteration without an error, and is reported by [`Batches::cut_off`].
 #[derive(Clone, Debug)]
 pub struct Batches {
     rest: Bytes,
@@ -148,8 +148,8 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Walks `buffer`; a batch larger than `limit_bytes`, header included, is an error also if it
-    /// is cut off.
+    /// Iterates over `buffer`. A batch larger than `limit_bytes`, including its header, is an error
+    /// even if it is truncated.
     pub fn new(buffer: Bytes, limit_bytes: usize) -> Self {
         Self {
             rest: buffer,
@@ -159,7 +159,7 @@ impl Batches {
         }
     }
 
-    /// After the walk: the batch that was not complete, if any. After an error: `None`.
+    /// After the iteration: the incomplete last batch, if any. `None` after an error.
     pub fn cut_off(&self) -> Option<CutOff> {
         self.cut_off
     }
@@ -172,8 +172,8 @@ impl Batches {
         self.rest.clear();
     }
 
-    /// The size of the next batch. If the buffer has only a part of it, ends the walk and returns
-    /// `None`.
+    /// The size of the next batch. If the buffer has only part of it, ends the iteration and
+    /// returns `None`.
     fn complete_size(&mut self) -> Result<Option<usize>, BatchErrorKind> {
         let mut front: &[u8] = &self.rest;
         let (Ok(_base_offset), Ok(length)) = (front.try_get_i64(), front.try_get_i32()) else {
@@ -260,7 +260,7 @@ impl Iterator for Batches {
 
 impl std::iter::FusedIterator for Batches {}
 
-/// Reads the header in front of `bytes`, and its CRC.
+/// Reads the header at the start of `bytes`, and its CRC.
 fn parse_header(mut bytes: &[u8], size_bytes: usize) -> Option<(BatchHeader, u32)> {
     let buf = &mut bytes;
     let base_offset = buf.try_get_i64().ok()?;
@@ -294,7 +294,7 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchErrorKind> {
         ..
     } = *header;
 
-    // The end offset, one behind the last, must exist too.
+    // The end offset, one past the last, must not overflow either.
     let end = base_offset
         .checked_add(i64::from(last_offset_delta))
         .and_then(|last| last.checked_add(1));
@@ -338,7 +338,7 @@ pub struct ProducerStamp {
 }
 
 /// Returns the batch with a new header, ready for Produce. The payload is neither copied nor read:
-/// its part of the checksum comes from the batch's own CRC, which the walk has checked.
+/// its part of the checksum is derived from the batch's own CRC, which `Batches` has verified.
 ///
 /// Base offset and leader epoch are 0 and -1, as producers send them; with another base offset, the
 /// broker would recompress. Of the attributes only the codec stays, because the destination gets a
@@ -373,7 +373,7 @@ fn with_header(batch: &RawBatch, base_offset: i64, stamp: &ProducerStamp) -> [By
     [assemble(&header, &covered, crc, payload.len()), payload]
 }
 
-/// The 61 bytes in front of `payload`, with length and CRC; `header.size_bytes` is not used.
+/// The 61-byte header for `payload`, with length and CRC; `header.size_bytes` is not used.
 pub(super) fn write_header(header: &BatchHeader, payload: &[u8]) -> Bytes {
     let covered = covered_fields(header);
     let crc = crc32c::crc32c_append(crc32c::crc32c(&covered), payload);
@@ -398,7 +398,7 @@ fn assemble(header: &BatchHeader, covered: &[u8], crc: u32, payload_bytes: usize
     let bytes_behind_length = payload_bytes.saturating_add(HEADER_BYTES - LENGTH_PREFIX_BYTES);
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES);
     bytes.put_i64(header.base_offset);
-    // A payload that was read from a batch fits, and `encode_batch` refuses a larger one.
+    // A payload that was read from a batch always fits, and `encode_batch` rejects a larger one.
     bytes.put_i32(i32::try_from(bytes_behind_length).unwrap_or(i32::MAX));
     bytes.put_i32(header.partition_leader_epoch.0);
     bytes.put_i8(MAGIC);
@@ -442,7 +442,7 @@ mod tests {
         .unwrap()
     }
 
-    /// Replaces bytes, then makes the CRC right again.
+    /// Replaces bytes, then recomputes the CRC.
     fn patched(batch: &Bytes, at: usize, with: &[u8]) -> Bytes {
         let mut bytes = batch.to_vec();
         bytes[at..at + with.len()].copy_from_slice(with);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn fixtures_that_a_walk_accepts() {
+    fn fixtures_with_valid_batch_headers_are_accepted() {
         // name, base offset, end offset, record count, attributes
         for (name, base, end, count, attributes) in [
             ("F01_gap_inside_batch", 0, 4, 2, 0x00),
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn fixtures_that_a_walk_refuses() {
+    fn fixtures_with_invalid_batch_headers_are_rejected() {
         let count = |record_count, payload_bytes| BatchErrorKind::RecordCount {
             record_count,
             last_offset_delta: 0,
@@ -514,7 +514,7 @@ mod tests {
             ),
             ("F16_magic3", 80, BatchErrorKind::UnknownFormat { magic: 3 }),
         ] {
-            // A good batch in front is still yielded, and nothing behind the bad one is.
+            // A valid batch before the invalid one is still yielded, but nothing after it.
             let front = plain(5);
             let position = front.len();
             let (good, bad, cut) = walk([front, fixture(name), plain(1000)].concat().into());
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_off_last_batch_is_no_error() {
+    fn a_truncated_last_batch_is_not_an_error() {
         let bytes = fixture("F17_partial_trailing");
         let (good, bad, cut) = walk(bytes.clone());
         assert_eq!((good.len(), bad), (1, None));
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn message_sets_of_older_formats_are_named() {
+    fn message_formats_0_and_1_are_reported_as_unsupported() {
         // offset 7, size 20 (smaller than a header of format 2), CRC, magic
         for magic in [0_i8, 1] {
             let mut bytes = BytesMut::new();
@@ -572,7 +572,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_headers_under_a_right_crc() {
+    fn impossible_header_values_are_rejected_even_with_a_valid_crc() {
         let batch = plain(5);
         let offsets = |base_offset, last_offset_delta| BatchErrorKind::Offsets {
             base_offset,
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_on_a_delete_horizon_keeps_the_times() {
+    fn rewriting_a_header_with_a_delete_horizon_keeps_the_record_timestamps() {
         let records = some_records(100, 4);
         let options = BatchOptions {
             flags: BatchHeader::DELETE_HORIZON | BatchHeader::TRANSACTIONAL,
@@ -654,7 +654,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_cut_anywhere_yields_the_whole_batches(counts in prop::collection::vec(0_usize..5, 1..6), cut in 0.0..1.0_f64) {
+        fn a_buffer_truncated_anywhere_yields_its_complete_batches(counts in prop::collection::vec(0_usize..5, 1..6), cut in 0.0..1.0_f64) {
             let mut all = Vec::new();
             let mut ends = Vec::new();
             let mut offset = 0;
@@ -678,7 +678,7 @@ mod tests {
         }
 
         #[test]
-        fn a_new_header_changes_only_its_own_fields(
+        fn rewriting_a_header_keeps_the_records_and_the_other_header_fields(
             count in 1_usize..20, producer_id in 0_i64.., epoch in 0_i16.., sequence in 0_i32..,
             codec in crate::records::tests::any_codec(),
         ) {
@@ -713,7 +713,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_walked_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_never_panic_the_batch_iterator(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             walk(bytes.into());
         }
     }

@@ -1,14 +1,15 @@
-//! Checked reading and writing of the protocol's primitive types (Kafka protocol guide, "Protocol
-//! Primitive Types"). A reader never trusts a number it read: a count or length is compared with
-//! the bytes that are left before anything is reserved. Must not know messages, sockets or tasks.
+//! Bounds-checked reading and writing of the Kafka protocol's primitive types (Kafka protocol
+//! guide, "Protocol Primitive Types"). The reader never trusts a count or length: it compares it
+//! with the remaining bytes before it allocates anything. Messages are built on top of this in
+//! `schema`.
 
 use std::num::TryFromIntError;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The maximum number of array elements for which memory is reserved ahead, whatever the count
-/// says. More is reserved as they are decoded.
+/// The maximum number of array elements to preallocate, whatever the count says. The array grows as
+/// more are decoded.
 const RESERVED_ELEMENTS: usize = 1024;
 
 /// Slices shorter than this are copied into the writer's buffer: one more segment would cost more
@@ -79,7 +80,7 @@ pub enum DecodeError {
         /// The byte position.
         at: usize,
     },
-    /// Bytes are left over behind the message.
+    /// Bytes are left over after the message.
     #[error("{left} bytes are left over after {field}")]
     Trailing {
         /// The last field that was read.
@@ -87,14 +88,14 @@ pub enum DecodeError {
         /// Bytes left over.
         left: usize,
     },
-    /// A version that truemirror does not speak.
+    /// A version that truemirror does not support.
     #[error("version {version} is not supported, only {min} to {max}")]
     Version {
         /// The requested version.
         version: i16,
-        /// The lowest version spoken.
+        /// The lowest supported version.
         min: i16,
-        /// The highest version spoken.
+        /// The highest supported version.
         max: i16,
     },
     /// An error of the crate kafka-protocol.
@@ -429,7 +430,7 @@ impl Reader {
 pub struct Writer {
     /// The first segment, once a long slice has ended it.
     head: Option<BytesMut>,
-    /// The finished segments behind `head`.
+    /// The finished segments after `head`.
     middle: Vec<Bytes>,
     /// The segment that takes the next value.
     tail: BytesMut,
@@ -624,7 +625,7 @@ impl Writer {
         }
     }
 
-    /// A tag section (KIP-482) of these fields; they must be in rising order of their tags.
+    /// A tag section (KIP-482) with these fields, which must be in ascending tag order.
     pub fn put_tagged(&mut self, fields: Vec<(u32, Self)>) {
         self.put_uvarint(u32::try_from(fields.len()).unwrap_or(u32::MAX));
         for (tag, value) in fields {
@@ -679,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overlong_varint_is_refused() {
+    fn an_overlong_varint_is_rejected() {
         for bytes in [&[0xff, 0xff, 0xff, 0xff, 0x1f][..], &[0x80; 6], &[0xff; 10]] {
             let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
             assert!(matches!(reader.uvarint(), Err(DecodeError::Varint { .. })));
@@ -687,7 +688,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_cannot_fit_is_refused_before_anything_is_reserved() {
+    fn an_array_count_beyond_the_remaining_bytes_is_rejected_before_allocating() {
         let hostile = [
             (false, &[0x7f, 0xff, 0xff, 0xff, 0, 0][..]),
             (true, &[0xff, 0xff, 0xff, 0xff, 0x0f, 0]),
@@ -725,7 +726,7 @@ mod tests {
     }
 
     #[test]
-    fn long_slices_are_not_copied_and_short_slices_join_the_framing() {
+    fn long_slices_are_not_copied_but_short_ones_are_inlined() {
         let long = Bytes::from(vec![7; COPIED_BELOW_BYTES]);
         let short = Bytes::from_static(b"short");
         let mut writer = Writer::new();

@@ -1,4 +1,7 @@
-//! The record of a pair's commands, as bytes and back. Must not interpret it.
+//! Encodes and decodes the state topic record (type 40) in which a site of a mirrored pair stores
+//! its operator commands: its own last switch or failover, and the last command that it has
+//! accepted from the other site. There is one record for each topic, and one for topics that are
+//! created later. `domain` interprets them.
 
 use std::sync::Arc;
 
@@ -29,7 +32,7 @@ mod fields {
         /// Key of type 40.
         pub struct KeyFields {
             mirror_name: Arc<str> [0..],
-            /// Null for new topics.
+            /// Null in the record for topics that are created later.
             topic_name: Option<Arc<str>> [0..],
         }
     }
@@ -39,10 +42,10 @@ mod fields {
         pub struct CommandsFields {
             turn: i32 [0..],
             topic_id: TopicId [0..],
-            /// The time of the own command; -1 at the standby.
+            /// The time of this site's own command; -1 at the standby.
             time_ms: i64 [0..],
-            /// 0: failover, 1: switch, 2: release by hand, 3: needless failover. Version 0.4.0
-            /// reads 3 as a failover.
+            /// 0: failover, 1: switch, 2: manual release, 3: needless failover. Version 0.4.0 reads
+            /// 3 as a failover.
             cause: i8 [0..],
             /// -1 if it is not known.
             later_turn: i32 [0..],
@@ -147,7 +150,7 @@ mod tests {
     use crate::{shard_record, state_record};
 
     #[test]
-    fn commands_come_back_and_released_versions_leave_them_alone() {
+    fn commands_round_trip_and_older_versions_see_an_unknown_record_type() {
         let promoted = Commands {
             turn: 3,
             topic_id: TopicId([7; 16]),

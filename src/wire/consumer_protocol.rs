@@ -1,11 +1,11 @@
-//! The data that members of our group exchange through the group's coordinator, as bytes. Must not
-//! decide which member gets a partition.
+//! Encodes and decodes the data that truemirror processes (sidecars) exchange as members of one
+//! Kafka group, through which they share the partitions. `domain::assign` computes the assignment.
 //!
 //! The group's protocol *type* is Kafka's "consumer", with our own assignor, [`PROTOCOL`].
-//! `kafka-consumer-groups --describe` refuses groups of any other type, and for this type it shows
-//! the partitions of each sidecar. So the envelopes are those of consumers, after Kafka 4.4's
+//! `kafka-consumer-groups --describe` rejects groups of any other type, and for this type it shows
+//! the partitions of each process. So the envelopes are those of consumers, following Kafka 4.4's
 //! `ConsumerProtocolSubscription.json` and `ConsumerProtocolAssignment.json`: an int16 version,
-//! then the body, never flexible. Our own data is in their user data: an int16 version and a
+//! then the body, never flexible. Our own data goes into their user data: an int16 version and a
 //! flexible body.
 //!
 //! A newer version is read as the newest known one, as Kafka does it
@@ -107,7 +107,7 @@ wire_struct! {
         name: Arc<str> [0..],
         /// The destination's leader of each partition, or -1.
         leaders: Vec<BrokerId> [0..],
-        /// False if the mirror has stopped or refused the topic.
+        /// False if the mirror has stopped or rejected the topic.
         active: bool [0..],
     }
 }
@@ -160,7 +160,7 @@ pub fn encode<M: Message>(message: &M) -> Result<Bytes, EncodeError> {
 /// Reads what [`encode`] wrote, in any version.
 ///
 /// # Errors
-/// If it is cut short or reads as something else.
+/// If the bytes are truncated or malformed.
 pub fn decode<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     let mut r = Reader::new(bytes);
     r.at("version");
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn all_four_survive_the_way_there_and_back_and_newer_versions_are_read() {
+    fn group_messages_round_trip_and_newer_versions_are_readable() {
         survives::<ConsumerProtocolSubscription>();
         survives::<ConsumerProtocolAssignment>();
         survives::<MemberData>();
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_grouped_by_topic_and_come_out_again() {
+    fn partitions_round_trip_through_grouping_by_topic() {
         let tps = [("b", 2), ("a", 1), ("b", 0)].map(|(t, p)| TopicPartition::new(t, p));
         let topics = by_topic(&tps);
         let names: Vec<_> = topics

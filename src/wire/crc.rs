@@ -1,10 +1,10 @@
-//! Computes the new CRC-32C of a batch whose first bytes change, without reading the other bytes.
-//! Must not be used on bytes whose CRC has not been checked.
+//! Computes the new CRC-32C of a record batch whose header has changed, without reading its
+//! records. The old CRC must have been verified first.
 //!
-//! A CRC is linear: the CRCs of two texts of the same length differ only by the contribution of
-//! their difference, and equal bytes contribute nothing. So only the difference of the first bytes
-//! must be moved over the length of the rest. This is a multiplication by a power of x modulo the
-//! polynomial, as in `crc32_combine` of zlib.
+//! A CRC is linear: the CRCs of two messages of the same length differ only by the contribution of
+//! their difference, and equal bytes contribute nothing. So it is enough to shift the difference of
+//! the first bytes across the length of the rest. This is a multiplication by a power of x modulo
+//! the polynomial, as in zlib's `crc32_combine`.
 
 /// The polynomial of CRC-32C (Castagnoli), bits reflected.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -65,8 +65,8 @@ fn power_of(bytes: usize) -> u32 {
     power
 }
 
-/// The CRC-32C of a text after its head was replaced. `old` is the CRC of the text with `old_head`,
-/// which is as long as `new_head`. The text has `tail_bytes` more bytes behind the head.
+/// The CRC-32C of a message after its head was replaced. `old` is the CRC with `old_head`, which is
+/// as long as `new_head`. The head is followed by `tail_bytes` more bytes.
 pub(super) fn with_new_head(old: u32, old_head: &[u8], new_head: &[u8], tail_bytes: usize) -> u32 {
     let difference = crc32c::crc32c(old_head) ^ crc32c::crc32c(new_head);
     old ^ product(power_of(tail_bytes), difference)
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tail_of_any_length_is_passed_over() {
+    fn the_updated_crc_is_correct_for_any_tail_length() {
         for tail_bytes in [0, 1, 2, 7, 8, 100, 4_096, 65_535, 1 << 20, (16 << 20) + 3] {
             let tail = vec![0x5a; tail_bytes];
             let of = |head: &[u8]| crc32c::crc32c_append(crc32c::crc32c(head), &tail);

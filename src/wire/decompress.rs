@@ -1,4 +1,4 @@
-//! Decompresses the records of a batch. Must not trust a size in the data: the caller's limit
+//! Decompresses the records of a batch. Sizes in the data are never trusted: the caller's limit
 //! bounds the result.
 //!
 //! Reads the framings of Kafka's `Compression*` classes, and those that other clients write.
@@ -52,7 +52,7 @@ pub(super) fn decompress(
                 drain(decoder, &mut out, max_bytes)?;
             }
         }
-        // The decoder goes on with the next frame by itself.
+        // The decoder continues with the next frame automatically.
         Codec::Zstd => {
             let decoder = zstd::stream::read::Decoder::with_buffer(payload.as_ref())?;
             drain(decoder, &mut out, max_bytes)?;

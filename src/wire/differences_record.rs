@@ -1,4 +1,7 @@
-//! The note about the differences between both clusters as fields and back. Must not judge them.
+//! The stored format of the state topic record (a *note*) that lists the known differences between
+//! a mirror's two clusters, such as a lagging log or a missing consumer offset. Readiness checks
+//! fall back on it when a cluster is unreachable. This file only converts between the domain type
+//! and its fields.
 
 use std::sync::Arc;
 
@@ -71,7 +74,7 @@ impl DifferencesFields {
         }
     }
 
-    /// Leaves out a kind of a newer version, whose own processes report it.
+    /// Skips kinds that only a newer version knows. Processes of that version report them.
     pub(crate) fn into_note(self) -> NotedDifferences {
         let differences = self.differences.into_iter().filter_map(|fields| {
             let (_, kind) = KINDS

@@ -1,5 +1,6 @@
-//! Batches of empty records. They take up the offsets in front of a log that begins above 0, until
-//! they are deleted. Must not be written where a consumer may read.
+//! Builds batches of empty records. If a source log starts above offset 0, the destination must
+//! reach the same offset first, so these batches use up the earlier offsets (the *prefix*) and are
+//! then deleted. They must never be written where a consumer may read them.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +27,8 @@ pub struct Empties {
 }
 
 impl Empties {
-    /// A batch from `base_offset` on, up to `end_offset` at most. It has at most `batch_bytes`,
-    /// unless a single record needs more. Its records have `timestamp`.
+    /// A batch that starts at `base_offset` and ends at `end_offset` at the latest. It has at most
+    /// `batch_bytes`, unless a single record needs more. Its records have `timestamp`.
     ///
     /// # Errors
     /// If a codec fails.
@@ -65,7 +66,7 @@ impl Empties {
             return Ok(batch.clone());
         }
 
-        // The key is empty, not null, because a compacted topic refuses records without a key.
+        // The key is empty, not null, because a compacted topic rejects records without a key.
         let record = |offset| Record {
             offset,
             timestamp: 0,
@@ -100,7 +101,7 @@ mod tests {
     use crate::records::Records;
 
     #[test]
-    fn a_prefix_is_covered_with_small_batches_of_nothing() {
+    fn a_range_of_offsets_is_covered_by_small_batches_of_empty_records() {
         let mut empties = Empties::default();
         let mut next = 0;
         let mut batches = 0;
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_takes_small_batches_only_gets_small_ones() {
+    fn batches_of_empty_records_respect_a_small_size_limit() {
         let mut empties = Empties::default();
         let batch = empties.batch(5, 1_000_000, 2_000, 0).unwrap();
         assert!(batch.header.size_bytes <= 2_000);

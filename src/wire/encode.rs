@@ -1,5 +1,5 @@
-//! Writes record batches of format 2: for the few batches that cannot be copied as they are, and
-//! for tests. Must not choose the records of a batch.
+//! Encodes and compresses records into a Kafka record batch (format 2). Most batches are mirrored
+//! as they are, so this is needed only for the few that cannot be, and for tests.
 
 use std::io::Write;
 
@@ -271,15 +271,15 @@ pub(super) fn compress(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
     }
 }
 
-/// The same at a low level, for joined batches. One large batch compresses better than its small
-/// parts, which makes up for the level.
+/// Like `compress`, but at a fast level, for merged batches. One large batch compresses better than
+/// its small parts, which makes up for the lower level.
 pub(super) fn compress_quickly(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
     match codec {
         // Level 1 of zlib-rs has fixed Huffman codes, which make text much larger.
         Codec::Gzip => compress_gzip(plain, flate2::Compression::new(2)),
         Codec::Zstd => {
             let mut compressor = zstd::bulk::Compressor::new(1)?;
-            // A table of 16 KiB fits into the first cache of a core.
+            // A table of 16 KiB fits into a core's L1 cache.
             compressor.set_parameter(CParameter::HashLog(12))?;
             compressor.compress(plain)
         }

@@ -1,5 +1,7 @@
-//! The leader epochs in the record of a topic, as fields and back. Must not know the rest of the
-//! record.
+//! The stored format of the leader epochs in a topic's state record. With `--raise-epochs`, a
+//! switch or failover raises the destination's leader epochs above those of the source. These
+//! fields hold the source's epochs, the progress of the raise, and the original leaders and
+//! replicas to restore afterwards.
 
 use truemirror_domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
@@ -13,7 +15,7 @@ wire_struct! {
         source: Vec<LeaderEpoch> [0..],
         /// 0: off, 1: wanted, 2: due, 3: done.
         raise: i8 [0..],
-        /// The partitions to set back.
+        /// The partitions whose leader and replicas must be restored.
         origins: Vec<OriginFields> [0..],
     }
 }

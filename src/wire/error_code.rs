@@ -1,5 +1,5 @@
-//! The error codes of brokers (`org.apache.kafka.common.protocol.Errors`, Kafka 4.4), and the codes
-//! that KIP-1279 adds. Must not decide how to react to an error; `domain` does.
+//! Kafka's error codes (`org.apache.kafka.common.protocol.Errors`, Kafka 4.4), and those that
+//! KIP-1279 adds for cluster mirroring. `domain` decides how to react to them.
 
 use std::fmt;
 
@@ -28,12 +28,13 @@ macro_rules! error_codes {
 }
 
 impl ErrorCode {
-    /// KIP-1279's `READ_ONLY_TOPIC`. Kafka has given this number to `GROUP_DELETION_FAILED` since.
-    /// So the code has this meaning only in an answer to a mirror call, see [`Self::mirror_name`].
+    /// KIP-1279's `READ_ONLY_TOPIC`. Kafka has since assigned this number to
+    /// `GROUP_DELETION_FAILED`, so it has this meaning only in the response to a mirror request;
+    /// see [`Self::mirror_name`].
     pub const READ_ONLY_TOPIC: Self = Self(134);
 
-    /// KIP-1279's `CLUSTER_MIRROR_ALREADY_EXISTS`. Kafka has given this number to
-    /// `CONTROLLER_ID_NOT_REGISTERED` since.
+    /// KIP-1279's `CLUSTER_MIRROR_ALREADY_EXISTS`. Kafka has since assigned this number to
+    /// `CONTROLLER_ID_NOT_REGISTERED`.
     pub const CLUSTER_MIRROR_ALREADY_EXISTS: Self = Self(136);
 
     /// The name of the code in a response to a mirror call (KIP-1279). Two numbers mean something
@@ -51,7 +52,8 @@ impl ErrorCode {
         self == Self::NONE
     }
 
-    /// True if a refusal is about a config or its value: the broker may accept the other configs.
+    /// True if the error is about one config or its value, so that the broker may accept the
+    /// others.
     #[doc(hidden)]
     pub fn blames_a_config(self) -> bool {
         matches!(
@@ -260,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mirror_codes_are_the_kips() {
+    fn mirror_error_codes_match_kip_1279() {
         let wanted = [
             (134, "READ_ONLY_TOPIC"),
             (136, "CLUSTER_MIRROR_ALREADY_EXISTS"),
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_are_those_of_another_implementation() {
+    fn error_codes_match_the_kafka_protocol_crate() {
         use kafka_protocol::ResponseError;
         use kafka_protocol::error::ParseResponseErrorCode;
         for number in -1..134 {

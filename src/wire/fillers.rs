@@ -1,6 +1,7 @@
-//! Batches in which records without a key take the offsets of holes. The cleaner of a compacted
-//! topic removes every record without a key. Must not be written unless the state topic says that
-//! the log may hold such fillers.
+//! Builds batches that keep offsets identical when a compacted source log has holes. Each missing
+//! offset is taken by a *filler*: a record without a key, which the destination's log cleaner later
+//! removes. Fillers and real records can share a batch. Such a batch may be written only once the
+//! state topic records that the log may contain fillers.
 
 use std::io::Write;
 use std::ops::Range;
@@ -24,25 +25,25 @@ const MAX_OFFSETS: usize = 200_000;
 /// The maximum size of the source's records in one batch, before compression.
 const MAX_RECORD_BYTES: usize = 512 * 1024;
 
-/// The memory of [`fill`]: fillers and records, before and after compression.
+/// The memory that [`fill`] needs for fillers and records, before and after compression.
 pub const WORK_BYTES: usize = 12 * MAX_OFFSETS + 2 * MAX_RECORD_BYTES;
 
-/// The time of fillers and empty records. A broker looks up a time only in the first segment that
-/// has a later time, also below the start of the log. And it rolls a segment only for a batch that
-/// is later than its first batch.
+/// The timestamp of fillers and empty records. A broker looks up a timestamp only in the first
+/// segment that has a later one, even below the log start offset. And it rolls a segment only for a
+/// batch that is later than the segment's first batch.
 pub const FILLER_TIME: i64 = 0;
 
 /// The cleaner keeps the codec for the records that stay, and gzip is the only codec that every
 /// client has.
 const GZIP_LEVEL: Compression = Compression::new(2);
 
-/// The bytes of a filler in front of its offset delta: no attributes, and a timestamp delta of 0.
+/// The bytes of a filler before its offset delta: no attributes, and a timestamp delta of 0.
 const FILLER_HEAD: [u8; 2] = [0, 0];
 
-/// The bytes of a filler behind its offset delta: a null key, a null value, no headers.
+/// The bytes of a filler after its offset delta: a null key, a null value, no headers.
 const FILLER_TAIL: [u8; 3] = [1, 1, 0];
 
-/// True for a filler. A compacted topic refuses such a record from a producer.
+/// True for a filler. A compacted topic rejects such a record from a producer.
 pub fn is_filler(record: &Record) -> bool {
     record.key.is_none() && record.value.is_none() && record.headers.is_empty()
 }
@@ -71,7 +72,7 @@ pub enum Part {
     Batch(RawBatch),
 }
 
-/// The place and the limits of a batch.
+/// The first offset and the size limit of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FillOptions {
     pub first_offset: i64,
@@ -90,9 +91,9 @@ pub struct Filled {
 /// Encodes the first of `parts` as one batch. `None` if the first part is a batch that is better
 /// sent as it is, or if not even one filler fits.
 ///
-/// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its
-/// last offsets, or is empty. So a compressed batch never has fillers behind its records, and a
-/// hole at the end of `parts` goes uncompressed with the records in front of it, or not at all.
+/// kafka-go hangs forever at the end of a segment whose last batch is compressed and has lost its
+/// last offsets, or is empty. So a compressed batch never has fillers after its records. A hole at
+/// the end of `parts` is sent uncompressed together with the records before it, or not at all.
 pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
     // A compressed filler takes less than three bytes.
@@ -171,7 +172,7 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
         }
     }
 
-    // A compressed batch must not have fillers behind its records: see `fill`.
+    // A compressed batch must not have fillers after its records: see `fill`.
     if codec != Codec::None
         && let Some((shorter, plain_bytes)) = up_to_last_record
     {
@@ -264,8 +265,8 @@ fn put_fillers(out: &mut Vec<u8>, offset_deltas: Range<i64>) {
     }
 }
 
-/// `None` if the records need more than `room_bytes`, or cannot be read. The destination's broker
-/// then judges the batch alone.
+/// `None` if the records need more than `room_bytes`, or cannot be read. The batch is then sent on
+/// its own, for the destination broker to validate.
 fn put_batch(
     out: &mut Vec<u8>,
     batch: &RawBatch,
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_uncompressed_batch_has_fillers_behind_its_records() {
+    fn only_an_uncompressed_batch_has_fillers_after_its_records() {
         let [first, second] = [200..201, 300..301].map(|offsets| batch(offsets, Codec::Lz4));
         let parts = [
             hole(200),
@@ -383,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_ends_at_its_limits() {
+    fn a_filler_batch_respects_the_offset_and_size_limits() {
         let one = batch(200..210, Codec::Lz4);
         let parts = [hole(200), Part::Batch(one.clone()), hole(i64::MAX)];
         let long = fill(&[hole(i64::MAX)], OPTIONS).unwrap();
@@ -406,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_last_hole_that_does_not_fit_beside_its_records_gets_no_fillers() {
+    fn a_trailing_hole_too_large_for_the_batch_before_it_is_not_filled() {
         for (end_offset, is_filled) in [(100_000, true), (150_000, false), (i64::MAX, false)] {
             let parts = [Part::Batch(batch(100..110, Codec::None)), hole(end_offset)];
             assert_eq!(fill(&parts, OPTIONS).is_some(), is_filled, "{end_offset}");

@@ -1,5 +1,6 @@
-//! Frames: a 4-byte length, a header, a body. Must not read or write sockets. After Kafka 4.4's
-//! `RequestHeader.json` (versions 1 and 2) and `ResponseHeader.json` (versions 0 and 1).
+//! Encodes and decodes the frames of the Kafka protocol: a 4-byte length, a header and a body. It
+//! does no socket I/O. The headers follow Kafka 4.4's `RequestHeader.json` (versions 1 and 2) and
+//! `ResponseHeader.json` (versions 0 and 1).
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use super::schema::{Message, Request};
 /// response of a broker that does not know the version asked for (KIP-511).
 pub const API_VERSIONS: i16 = 18;
 
-/// Bytes of the length in front of a frame.
+/// The size of a frame's length prefix.
 pub const LENGTH_BYTES: usize = 4;
 
-/// Where the correlation id stands in a request frame: behind length, API key and version.
+/// The position of the correlation ID in a request frame: after the length, API key and version.
 const CORRELATION_AT: std::ops::Range<usize> = 8..12;
 
 /// A frame that is ready to be sent: segments in order, the record bytes among them not copied.
@@ -37,7 +38,7 @@ impl SegmentedFrame {
         self.length == 0
     }
 
-    /// Puts another frame behind this one, so that one write can carry both.
+    /// Appends another frame, so that one write can carry both.
     pub fn append(&mut self, other: Self) {
         self.length = self.length.saturating_add(other.length);
         self.segments.extend(other.segments);
@@ -202,7 +203,7 @@ pub fn response_correlation_id(r: &mut Reader) -> Result<i32, DecodeError> {
     r.i32()
 }
 
-/// Reads the response to a request `R` of `version`, from behind the correlation id on.
+/// Reads the response to a request `R` of `version`, starting after the correlation ID.
 pub fn decode_response<R: Request>(
     version: i16,
     r: &mut Reader,
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_header_reads_the_same_elsewhere() {
+    fn the_kafka_protocol_crate_reads_our_request_header() {
         let frame = RequestFrame::encode(&ListOffsetsRequest::default(), 6, "me").unwrap();
         let bytes = flat(frame.number(77).unwrap());
         assert_eq!(
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_advanced_over_its_segments_in_any_step() {
+    fn a_segmented_frame_yields_the_same_bytes_for_any_write_size() {
         let frame = SegmentedFrame::with_length(
             bytes::BytesMut::from(&b"\0\0\0\0ab"[..]),
             vec![Bytes::from_static(b"cde"), Bytes::from_static(b"f")],
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn negative_and_oversized_lengths_are_refused() {
+    fn negative_and_oversized_frame_lengths_are_rejected() {
         for (length, good) in [
             (-1_i32, false),
             (i32::MIN, false),

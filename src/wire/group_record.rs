@@ -1,5 +1,7 @@
-//! The fields of the state topic's records about groups, as bytes and back. Must not interpret a
-//! record.
+//! Encodes and decodes the state topic records about consumer groups. There are three record types:
+//! the consumer offsets that truemirror has committed for a group (9), the log end offsets of a
+//! topic that had consumer offsets before mirroring began (10), and the group configs that it has
+//! synced (20). `domain` interprets them.
 
 use std::sync::Arc;
 
@@ -145,7 +147,7 @@ mod tests {
     use crate::state_record::{decode, encode};
 
     #[test]
-    fn records_about_groups_keep_their_bytes() {
+    fn the_stored_format_of_group_records_is_stable() {
         let (topic, group): (Arc<str>, Arc<str>) = ("t".into(), "g".into());
         let ends = OffsetsByPartition::from([(2, 5)]);
         let own = OwnCommits::inherited([(2, 7)], &ends);

@@ -1,5 +1,7 @@
-//! The history of a partition as fields of state records and of WriteMirrorStates. Must not
-//! interpret the history.
+//! The stored format of a partition's history, as it appears in state topic records and in
+//! WriteMirrorStates. The history describes the last *turn*, a period of mirroring in one
+//! direction: which offsets the mirror wrote, and up to where both logs were identical. Failback
+//! uses it to resume in the opposite direction.
 
 use truemirror_domain::failback::history::History;
 use truemirror_domain::types::{LeaderEpoch, TopicId};

@@ -1,6 +1,7 @@
-//! Decompresses many small batches with one buffer and one context. For a batch of a few kilobytes,
-//! setting up a streaming decoder costs more than decoding. Must not accept a payload that Kafka
-//! finds damaged, so lz4 and zstd use the same C libraries as Kafka's Java client.
+//! Decompresses many small batches with one reusable buffer and context. For a batch of a few
+//! kilobytes, setting up a streaming decoder costs more than decoding. A payload that Kafka
+//! considers corrupt must not be accepted here, so lz4 and zstd use the same C libraries as Kafka's
+//! Java client.
 
 use bytes::{Buf, Bytes};
 use truemirror_domain::types::Codec;
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn small_batches_go_through_the_buffer_and_all_others_are_read_too() {
+    fn small_lz4_and_zstd_batches_use_the_buffer_and_others_still_decompress() {
         let mut inflater = Inflater::default();
         for codec in [Codec::Lz4, Codec::Zstd, Codec::Gzip, Codec::Snappy] {
             for bytes in [4_000, BUFFER_BYTES + 1, 500, BUFFER_BYTES] {
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn two_frames_are_read_and_half_a_frame_is_not() {
+    fn concatenated_frames_decompress_but_a_truncated_frame_does_not() {
         let mut inflater = Inflater::default();
         for codec in [Codec::Lz4, Codec::Zstd] {
             let frame = compress(&text(1_000), codec).unwrap();

@@ -1,9 +1,8 @@
-//! Joins batches that follow each other into a single batch, because a batch costs the
-//! destination's broker the same work however small it is. Must not change keys, values, headers,
-//! times or the codec.
+//! Merges consecutive record batches into one, because each batch costs the destination broker the
+//! same work however small it is. Keys, values, headers, timestamps and the codec are preserved.
 //!
-//! Records name their offsets and times relative to the header of their batch. So the start of each
-//! record (length, attributes and both deltas) is written again, and the rest is copied.
+//! A record's offset and timestamp are relative to its batch header. So the start of each record
+//! (length, attributes and both deltas) is rewritten, and the rest is copied.
 
 use bytes::{Buf, Bytes};
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
@@ -13,11 +12,11 @@ use super::encode::{compress_quickly, put_varint};
 use super::inflater::Inflater;
 use super::records::{take_varint, take_varlong};
 
-/// Joins the first of `batches` into a batch of at most `limit_bytes`, and tells their number.
-/// `None` if the first cannot be joined with the second.
+/// Merges the leading `batches` into one of at most `limit_bytes`, and returns it with the number
+/// of batches merged. `None` if the first cannot be merged with the second.
 ///
-/// A batch with unreadable records is never joined: the destination's broker refuses it alone, and
-/// the batches before it are copied.
+/// A batch with unreadable records is never merged. That way, the destination broker rejects only
+/// that batch, and the batches before it are mirrored.
 pub fn join<'a>(
     batches: impl Iterator<Item = &'a RawBatch>,
     limit_bytes: usize,
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_joined_up_to_the_first_that_does_not_belong() {
+    fn batches_are_joined_up_to_the_first_gap_codec_change_or_special_batch() {
         let plain = BatchOptions::plain(Codec::None);
         let some = batches(&[3, 1, 4, 2], &plain);
         assert_eq!(joined(&some, LIMIT), Some(4));
@@ -227,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_holds_also_where_frames_grow() {
+    fn the_size_limit_holds_even_if_joining_makes_records_larger() {
         let options = BatchOptions::plain(Codec::None);
         let some = batches(&[1; 300], &options);
         let sum = |count: usize| {
@@ -256,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_batch_before_unreadable_records_is_joined_and_the_next_goes_alone() {
+    fn a_batch_with_corrupt_records_is_never_joined() {
         let options = BatchOptions::plain(Codec::None);
         let some = batches(&[2, 2, 2, 2, 2], &options);
         let damaged = |change: fn(&mut Vec<u8>)| {
@@ -282,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_batch_continues_with_the_epoch_of_the_last_batch() {
+    fn a_joined_batch_has_the_leader_epoch_of_its_last_batch() {
         let in_epoch = |epoch| BatchOptions {
             partition_leader_epoch: LeaderEpoch(epoch),
             ..BatchOptions::plain(Codec::None)
@@ -296,13 +295,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_not_joined() {
+    fn batches_that_decompress_beyond_the_limit_are_not_joined() {
         let some = batches(&[1000, 1000], &BatchOptions::plain(Codec::Zstd));
         assert_eq!(join(some.iter(), 5_000), None);
     }
 
     #[test]
-    fn times_that_are_far_apart_stay() {
+    fn joining_preserves_timestamps_that_are_far_apart() {
         let options = BatchOptions::plain(Codec::None);
         let mut some = Vec::new();
         for (offset, timestamp) in (0..).zip([5, i64::MAX, i64::MIN, -1, 0]) {

@@ -1,5 +1,6 @@
-//! Bytes to values and back. Must not know sockets or tasks. Must not size an allocation from a
-//! number it read; only the messages of [`api::admin`] do.
+//! Encoding and decoding of Kafka messages, record batches, and the records of truemirror's state
+//! topic. The crate is pure, with no sockets or tasks. It never allocates on the strength of an
+//! unchecked length in the input, except for the messages of [`api::admin`].
 
 pub mod api;
 pub mod batch;

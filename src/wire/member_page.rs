@@ -1,5 +1,6 @@
-//! The address of a member's status page. It follows the reports of [`paths`](crate::paths) in a
-//! subscription, where older versions ignore it.
+//! Lets each truemirror process tell the other members of its Kafka group the URL of its status
+//! page. The URL is appended to the user data of the member's subscription, after the reports of
+//! [`paths`](crate::paths), where older versions ignore it.
 
 use std::sync::Arc;
 
@@ -13,12 +14,12 @@ use crate::schema::{Field, wire_struct};
 wire_struct! {
     pub struct MemberPage {
         url: Arc<str> [0..],
-        /// The name of the member's host, which a URL with a loopback address does not tell.
+        /// The name of the member's host, which a URL with a loopback address does not reveal.
         host_name: Arc<str> [0..],
     }
 }
 
-/// The result of [`paths::encode`](crate::paths::encode), and the page behind it.
+/// Appends the page to the result of [`paths::encode`](crate::paths::encode).
 pub fn append(user_data: Bytes, page: &MemberPage) -> Result<Bytes, EncodeError> {
     let mut w = Writer::new();
     page.encode(LAYOUT, &mut w);
@@ -40,7 +41,7 @@ mod tests {
     use crate::{consumer_protocol, paths};
 
     #[test]
-    fn members_with_and_without_a_page_read_each_other() {
+    fn subscriptions_with_and_without_a_status_page_are_compatible() {
         let data = MemberData::default();
         let reports = paths::Reports::from([("us-1".into(), Paths::default())]);
         let page = MemberPage {

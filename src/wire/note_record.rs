@@ -1,8 +1,11 @@
-//! A note as bytes and back. Must not interpret a note.
+//! Encodes and decodes *notes*: small records in the state topic that each store one fact about a
+//! mirror and topic, such as an approved repair. Notes use record types that older versions ignore.
+//! `domain` defines what each kind means.
 //!
-//! Each kind of note has its own record type, and the key of type 10: a mirror and a topic. The
-//! notes in this table also have the value of type 10, a number for each of some partitions. The
-//! others have values of their own, such as that in `stop_record`.
+//! Each kind of note has its own record type, but reuses the key format of record type 10: a mirror
+//! and a topic. The notes in this table also reuse the value format of type 10, a map from
+//! partition to number, with negative partitions as slots for extra numbers. The other notes have
+//! value formats of their own, such as the one in `stop_record`.
 //!
 //! | note | numbers |
 //! |---|---|
@@ -60,7 +63,7 @@ const SECOND_ID_PLACE: i32 = -2;
 const GRANTOR_PLACE: i32 = -2;
 const ORIGINAL_LIMIT_PLACE: i32 = -2;
 const RAISED_LIMIT_PLACE: i32 = -3;
-/// The place of the number in a note that has only one.
+/// The slot of the number in a note that has only one.
 const ONLY_PLACE: i32 = 0;
 
 const GIVEN_BY_FAILOVER: i64 = 1;
@@ -464,7 +467,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
     })
 }
 
-/// The place of the end of a range that begins at the place `partition`.
+/// The slot for the end of the range whose start is in slot `partition`.
 const fn end_place(partition: i32) -> i32 {
     (-1_i32).saturating_sub(partition)
 }
@@ -588,7 +591,7 @@ mod tests {
         ]
     }
 
-    /// A stop that runs, one without partitions, and one with known and unknown numbers.
+    /// A stop in progress, one without partitions, and one with known and unknown numbers.
     fn stops() -> [StopNote; 3] {
         let counted = StoppedPartition {
             source_end_offset: Some(9),
@@ -629,21 +632,21 @@ mod tests {
     }
 
     #[test]
-    fn notes_keep_their_stored_numbers() {
+    fn the_stored_numbers_of_each_note_are_stable() {
         for (note, _, numbers) in examples() {
             assert_eq!(pack(&note), Some(numbers), "{note:?}");
         }
     }
 
     #[test]
-    fn the_flag_of_a_released_recover_loads_as_a_permit_that_covers_no_record() {
+    fn a_repair_flag_of_an_older_version_loads_as_a_permit_for_no_records() {
         let loaded = unpack(NoteKind::RepairAllowed, Numbers::new());
 
         assert_eq!(loaded, Some(Note::RepairAllowed(Permit::default())));
     }
 
     #[test]
-    fn notes_come_back_and_released_versions_leave_them_alone() {
+    fn notes_round_trip_and_older_versions_see_an_unknown_record_type() {
         let numbered = examples()
             .into_iter()
             .map(|(note, type_id, _)| (note, type_id));

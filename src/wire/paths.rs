@@ -1,5 +1,8 @@
-//! The reports of members about their network paths. They follow the released user data of a
-//! subscription or an assignment, where older versions ignore them. Must not judge a report.
+//! Encodes and decodes the connectivity reports that truemirror processes exchange in their Kafka
+//! group. Each process reports the brokers and peers that it cannot reach (its broken *paths*), and
+//! the duties that it has withdrawn from, so that the work can go to a better-connected process.
+//! The reports follow the user data of a subscription or assignment, where older versions ignore
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +49,7 @@ const WITHDRAWN_FROM_MIRROR: i8 = 5;
 
 const NO_BROKER: BrokerId = BrokerId(-1);
 
-/// The released `data`, and the reports behind it.
+/// Encodes `data` in the released format, followed by the reports.
 pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeError> {
     let members = reports.iter().map(|(member, paths)| MemberPaths {
         member: Arc::clone(member),
@@ -59,7 +62,7 @@ pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeEr
     Ok(parts.concat().into())
 }
 
-/// The reports behind an `M`; none if an older version has written it.
+/// The reports that follow an `M`; empty if an older version wrote it.
 pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
     let members = take_members::<M>(&mut Reader::new(bytes.unwrap_or_default()));
 
@@ -119,7 +122,7 @@ mod tests {
     use crate::consumer_protocol::MemberData;
 
     #[test]
-    fn members_of_two_versions_read_each_other() {
+    fn user_data_with_and_without_connectivity_reports_is_compatible() {
         let data = MemberData {
             port: 9,
             ..MemberData::default()

@@ -1,9 +1,11 @@
-//! A reason as text and back. Must not word a reason.
+//! Converts a `Reason`, the structured explanation of why a partition has failed or is waiting, to
+//! the text that is stored and sent between processes, and back.
 //!
-//! Released records, calls and types have room for a text only. So the text begins with the code,
-//! as in `[gap] the source removed ...`, and processes of older versions pass it on unchanged. The
-//! code of a repair has the code of its cause behind it: `[truncating] [destination-ahead] ...`.
-//! Version 0.2.0 and earlier wrote no code, so their words decide.
+//! The released records, requests and types have only a string for it. So the text begins with the
+//! code, as in `[gap] the source removed ...`, and processes of older versions pass it on
+//! unchanged. The code of a repair is followed by the code of its cause:
+//! `[truncating] [destination-ahead] ...`. Version 0.2.0 and earlier wrote no code, so it is
+//! inferred from their wording.
 
 use truemirror_domain::reasons::{Code, Label, Reason, ReasonCodec, RepairObstacle};
 use truemirror_domain::state_topic::state::PartitionState;
@@ -12,7 +14,7 @@ use truemirror_domain::state_topic::values::PartitionValue;
 /// [`encode`] and [`decode`], for decisions of `domain` that read or write a stored reason.
 pub const CODEC: ReasonCodec = ReasonCodec { encode, decode };
 
-/// The words in front of an obstacle that truemirror tries again.
+/// The stored phrase that introduces a blocker which truemirror retries.
 const WAITS: &str = "; truemirror waits at an obstacle: ";
 
 /// The beginnings of the remedies for a difference. Only earlier versions wrote the last one.
@@ -23,8 +25,8 @@ const REMEDIES: [&str; 4] = [
     "; delete the destination topic, then run",
 ];
 
-/// The code of a text without one is that of the first row whose words it contains. The words are
-/// in stored records, so they stay when a message changes.
+/// For a text without a code, the first row whose phrase it contains gives the code. These phrases
+/// are in stored records, so they must stay even when a message changes.
 const WORDS_OF_CODES: &[(Code, &str)] = &[
     (Code::RecordsMissing, "acknowledges this"),
     (Code::OldFormat, "mirrors format 2"),
@@ -160,9 +162,9 @@ pub fn encode(reason: &Reason) -> String {
     text + &reason.message()
 }
 
-/// The text has no mark between the facts and the remedy. So only the parts that a repair replaces
-/// come back as parts: the remedy for a difference, and the obstacle at which the repair waits.
-/// All other words count as facts.
+/// Parses a stored reason. The text has no separator between the facts and the remedy, so only the
+/// parts that a repair replaces are split off: the remedy for a difference, and the blocker that
+/// the repair is waiting on. Everything else counts as facts.
 pub fn decode(text: &str) -> Reason {
     let (names, message) = split_code_names(text);
     let (label, cause) = match names.as_slice() {
@@ -211,7 +213,7 @@ pub fn is_repair_given_up(value: &PartitionValue) -> bool {
         && reason.is_some_and(|text| decode(text).is(Code::RepairGivenUp))
 }
 
-/// The names in brackets at the beginning of a text, and the message behind them.
+/// Splits a text into the bracketed code names at its start, and the message after them.
 fn split_code_names(mut text: &str) -> (Vec<&str>, &str) {
     let is_name = |name: &str| name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'-'));
 
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_has_the_present_remedy_and_only_the_present_obstacle() {
+    fn updating_a_reason_replaces_its_remedy_and_its_blocker() {
         let reason =
             |text: &str, offset, policy, repair| present(text, offset, policy, repair).message();
         let plain = format!("differs; {}", Recreate.remedy());
@@ -311,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_of_a_repair_comes_and_goes_in_front_of_the_code_of_the_difference() {
+    fn the_repair_code_is_added_and_removed_before_the_code_of_its_cause() {
         let mut text = "[destination-ahead] x".to_owned();
         for (policy, repair, start) in [
             (
@@ -333,7 +335,7 @@ mod tests {
 
     /// Otherwise the coordinator would write the reason again and again.
     #[test]
-    fn a_present_reason_is_still_present_after_it_was_stored() {
+    fn an_updated_reason_is_unchanged_after_a_round_trip_and_another_update() {
         for first in [
             "[destination-ahead] x",
             "[of-a-later-version] x",
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_decides_whatever_a_record_in_the_text_says() {
+    fn the_code_prefix_wins_over_phrases_in_the_message() {
         let facts = "value [gap] the source removed offsets, run truemirror recover";
         for code in Code::ALL {
             let reason = Reason::new(*code, facts);

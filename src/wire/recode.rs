@@ -1,6 +1,7 @@
-//! Encodes the records of a batch again. Only a few batches need this: those with missing offsets,
-//! those of which only the end is wanted, and those with the times of the source's broker. Must not
-//! change keys, values, headers or times.
+//! Re-encodes a source batch that cannot be mirrored as it is: one with missing offsets (after
+//! compaction), one of which only the end is needed, or one with LogAppendTime timestamps. The
+//! result is a sequence of batches with consecutive offsets, and the holes between them. Keys,
+//! values, headers and timestamps are preserved.
 
 use thiserror::Error;
 
@@ -21,7 +22,7 @@ pub enum Piece {
     },
 }
 
-/// Why a batch cannot be encoded again.
+/// Why a batch cannot be re-encoded.
 #[derive(Debug, Error)]
 pub enum RecodeError {
     /// The batch cannot be read.
@@ -48,9 +49,9 @@ pub struct RecodeLimits {
     pub batch_bytes: usize,
 }
 
-/// Encodes the offsets of `batch` from `from` to its end, piece by piece. `from` may lie below the
-/// batch. Records get the times that a consumer of the source sees: for a LogAppendTime batch, that
-/// is the time of its broker.
+/// Re-encodes the offsets of `batch` from `from` to its end, piece by piece. `from` may be before
+/// the batch. Records get the timestamps that a consumer of the source sees: for a LogAppendTime
+/// batch, the time set by its broker.
 ///
 /// # Errors
 /// See [`RecodeError`].
@@ -152,8 +153,8 @@ mod tests {
             .collect()
     }
 
-    /// Each piece as the offset behind it and whether it has records; every batch must read back as
-    /// it says.
+    /// Each piece as its end offset and whether it has records. Also checks that every batch
+    /// decodes to what its header says.
     fn shape(pieces: &[Piece]) -> Vec<(i64, bool)> {
         let one = |piece: &Piece| match piece {
             Piece::Hole { end_offset } => (*end_offset, false),
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_with_holes_becomes_runs_and_holes() {
+    fn a_batch_with_missing_offsets_is_split_into_batches_and_holes() {
         let batch = only(fixture("F01_gap_inside_batch"));
         let all = records_of(&batch);
         assert_eq!(all.iter().map(|r| r.offset).collect::<Vec<_>>(), [0, 2]);
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_the_sources_broker_become_the_records_own() {
+    fn log_append_time_becomes_the_create_time_of_each_record() {
         let records = some_records(10, 3);
         let options = BatchOptions {
             flags: BatchHeader::LOG_APPEND_TIME,
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_too_large_is_split_and_one_record_stays_whole() {
+    fn an_oversized_batch_is_split_but_never_below_one_record() {
         let records = some_records(0, 8);
         let batch = only(encode_batch(&records, 0, &BatchOptions::plain(Codec::None)).unwrap());
         let limits = RecodeLimits {
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_refused() {
+    fn a_decompression_bomb_is_rejected() {
         let records = some_records(0, 1_000);
         let batch = only(encode_batch(&records, 0, &BatchOptions::plain(Codec::Zstd)).unwrap());
         let limits = RecodeLimits {
@@ -233,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_cover_the_batch_and_hold_its_records(
+        fn recoded_pieces_cover_all_offsets_and_keep_the_records(
             steps in prop::collection::vec(1_i64..4, 0..20),
             tail in 0_i32..4,
             codec in any_codec(),

@@ -1,8 +1,8 @@
-//! Reads the records of one batch, for comparing and re-encoding; the copy path never comes here.
-//! Must not trust a number in the data: decompression is bounded by the caller's limit, counts and
-//! lengths by the bytes that are there.
+//! Decodes the individual records of a Kafka record batch, for comparing and re-encoding. Batches
+//! that are mirrored as they are never pass through here. No number in the data is trusted:
+//! decompression is bounded by the caller's limit, and counts and lengths by the available bytes.
 //!
-//! Layout: `DefaultRecord` of Kafka.
+//! The layout follows Kafka's `DefaultRecord`.
 
 use std::io;
 
@@ -116,7 +116,7 @@ pub enum RecordErrorKind {
         /// As read.
         delta: i32,
     },
-    /// Bytes are left inside the record's declared length, or behind the last record.
+    /// Bytes are left inside the record's declared length, or after the last record.
     #[error("{bytes} bytes too many")]
     Surplus {
         /// How many.
@@ -153,7 +153,7 @@ impl Records {
             .map_err(|codec| RecordsError::UnknownCodec { base_offset, codec })?;
 
         let payload = batch.payload();
-        // The cleaner keeps the header of an emptied batch, and nothing behind it to decompress.
+        // The log cleaner keeps the header of an emptied batch, with no payload to decompress.
         let rest = if header.record_count == 0 && payload.is_empty() {
             payload
         } else {
@@ -171,7 +171,7 @@ impl Records {
             })?
         };
 
-        // The walk refuses negative counts; a header made elsewhere simply has no records.
+        // `Batches` rejects negative counts. A header that was built elsewhere is treated as empty.
         let count = usize::try_from(header.record_count).unwrap_or(0);
         Ok(Self {
             header,
@@ -320,7 +320,7 @@ fn take_bytes(from: &mut Bytes) -> Result<Option<Bytes>, RecordErrorKind> {
     Ok(Some(from.split_to(bytes)))
 }
 
-/// At most five bytes (`ByteUtils.readVarint`); bits beyond the 32nd are refused.
+/// At most five bytes (`ByteUtils.readVarint`); bits beyond the 32nd are rejected.
 pub(super) fn take_varint(from: &mut impl Buf) -> Result<i32, RecordErrorKind> {
     let raw = u32::try_from(take_unsigned(from, 5)?).map_err(|_| RecordErrorKind::Varint)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
@@ -448,7 +448,7 @@ pub(crate) mod tests {
         Records::new(&only(bytes), LIMIT)?.collect()
     }
 
-    /// A batch whose payload is given as it shall stand there.
+    /// A batch with exactly these payload bytes.
     fn with_payload(codec: i16, record_count: i32, payload: &[u8]) -> RawBatch {
         let header = BatchHeader {
             base_offset: 0,
@@ -477,7 +477,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn fixtures_with_plain_records() {
+    fn fixture_batches_decode_to_the_expected_records() {
         const T: i64 = 1_700_000_000_000;
         for (name, expected) in [
             (
@@ -524,7 +524,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn headers_keep_order_repeats_and_nulls() {
+    fn record_headers_keep_their_order_duplicates_and_nulls() {
         let list = |record: &Record| -> Vec<(String, Option<String>)> {
             let owned = |b: &[u8]| String::from_utf8(b.to_vec()).unwrap();
             record
@@ -571,7 +571,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn fixtures_that_cannot_be_decoded() {
+    fn fixtures_with_a_huge_header_count_or_an_unknown_codec_are_rejected() {
         let error = decode(fixture("F13_num_headers_huge")).unwrap_err();
         assert!(
             matches!(
@@ -600,7 +600,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn framings_of_other_writers() {
+    fn the_snappy_lz4_and_zstd_framings_of_other_clients_are_decoded() {
         let records = some_records(0, 40);
         let count = 40;
         let plain = plain_payload(&records);
@@ -666,7 +666,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_bomb_stops_at_the_limit() {
+    fn a_decompression_bomb_stops_at_the_limit() {
         let bomb = vec![Record {
             offset: 0,
             timestamp: 0,
@@ -705,7 +705,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn malformed_records_are_named() {
+    fn each_kind_of_malformed_record_has_its_own_error() {
         // length, attributes, timestamp delta, offset delta, key, value, header count
         let good = [12, 0, 0, 0, 1, 1, 0];
         let fault = |payload: &[u8], count| {
@@ -873,7 +873,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn damage_behind_the_header_never_panics(
+        fn a_corrupt_batch_payload_never_panics(
             (bytes, _) in any_batch(),
             damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
             attributes in 0_i16..6,
@@ -897,7 +897,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn numbers_of_any_size_are_read_back(timestamp in any::<i64>(), base in any::<i64>()) {
+        fn timestamp_deltas_of_any_size_round_trip(timestamp in any::<i64>(), base in any::<i64>()) {
             let record = Record { offset: 3, timestamp, key: None, value: None, headers: Vec::new() };
             let options = BatchOptions { base_timestamp: Some(base), ..BatchOptions::plain(Codec::None) };
             let bytes = encode_batch(std::slice::from_ref(&record), 3, &options).unwrap();

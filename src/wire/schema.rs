@@ -1,6 +1,7 @@
-//! From one declaration of a message's fields to a struct with both directions of its codec, for
-//! flexible and classic versions (KIP-482). A declaration reads like Kafka's message JSON, and uses
-//! its names. Must not know single messages.
+//! The traits and macros that define Kafka protocol messages. `wire_struct!` turns one declaration
+//! of a message's fields into a struct with an encoder and a decoder, for both flexible and classic
+//! versions (KIP-482). A declaration reads like Kafka's message JSON, and uses its names. The
+//! messages themselves are declared elsewhere.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub struct Layout {
     pub flexible: bool,
 }
 
-/// A value that can stand in a message.
+/// A value that can be a field of a message.
 pub trait Field: Sized {
     /// The minimum size of a value in bytes. It is at least 1, so that array counts can be checked.
     const MIN_BYTES: usize = 1;
@@ -41,7 +42,7 @@ pub trait Field: Sized {
 
 /// A whole request or response body.
 pub trait Message: Field + Send + Sync + 'static {
-    /// The versions that are spoken here.
+    /// The supported versions.
     const VERSIONS: RangeInclusive<i16>;
     /// The first version with compact lengths and tag sections.
     const FIRST_FLEXIBLE: i16;
@@ -74,7 +75,8 @@ pub trait Message: Field + Send + Sync + 'static {
         Ok(message)
     }
 
-    /// How long the broker asks its client to stay silent (KIP-219), in milliseconds.
+    /// How long the broker asks its client to wait before the next request (KIP-219), in
+    /// milliseconds.
     fn throttle_time_ms(&self) -> i32 {
         0
     }
@@ -98,13 +100,14 @@ pub trait Request: Message {
     // The following methods have bodies only so that a request of another crate needs none. For the
     // requests of this crate, `wire_api!` replaces them with the methods of `Translation`.
 
-    /// A clone for the source, with the names of the originals. `None` if no name has to change.
+    /// A clone for the source cluster, with the mirror's topic prefix removed from all topic names.
+    /// `None` if no name has to change.
     #[doc(hidden)]
     fn without_prefix(&self, _prefix: &TopicPrefix) -> Option<Self> {
         None
     }
 
-    /// Gives a response of the source the names of the copies.
+    /// Adds the mirror's topic prefix to the topic names in a response from the source.
     #[doc(hidden)]
     fn add_prefix(_response: &mut Self::Response, _prefix: &TopicPrefix) {}
 
@@ -123,10 +126,11 @@ pub trait Request: Message {
     }
 }
 
-/// How a request and its response change on a connection to a source. The code of a mirror knows a
-/// topic by the name of its copy, and the source knows it by the name of the original.
+/// How a request and its response are translated on a connection to a source. A mirror can add a
+/// prefix to its destination topics. Its code uses the prefixed name (that of the copy) throughout,
+/// while the source knows only the original name.
 ///
-/// `wire_api!` implements [`Request`] by calls of this trait. So a request that has no statement in
+/// `wire_api!` implements [`Request`] by calling this trait. So a request that is not covered in
 /// `topic_names` does not compile.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no statement about its topic names",
@@ -311,8 +315,9 @@ impl Field for Bytes {
     }
 }
 
-/// Records of one partition in several pieces that are sent one behind the other without being
-/// copied: a new batch header, say, and the untouched rest of the batch. Equal if the bytes are.
+/// The records of one partition in several pieces, which are sent one after the other without being
+/// copied: for example a new batch header and the untouched rest of the batch. Two values are equal
+/// if their bytes are.
 #[derive(Clone, Debug, Default)]
 pub struct RecordSlices(pub Vec<Bytes>);
 
@@ -464,8 +469,8 @@ macro_rules! wire_struct {
     };
 }
 
-/// Declares the pair of messages of one API. `throttled` if the response has a `throttle_time_ms`.
-/// The request also needs a statement about its topic names in `topic_names`.
+/// Declares the request and response of one API. Add `throttled` if the response has a
+/// `throttle_time_ms`. The request must also be covered in `topic_names`.
 macro_rules! wire_api {
     (
         $name:literal key $key:literal, versions $min:literal..=$max:literal,
@@ -540,7 +545,8 @@ pub(crate) fn decode_tagged_value<T: Field>(
     Ok(decoded)
 }
 
-/// Where sample values come from: a small generator, so that a failing sample can be made again.
+/// The source of sample values: a small deterministic generator, so that a failing sample can be
+/// reproduced.
 #[cfg(test)]
 #[derive(Debug)]
 pub struct Seed(pub u64);

@@ -1,4 +1,5 @@
-//! The fields of the note about the topics that a mirror selects. Must not match a pattern.
+//! The stored format of the state topic record (a *note*) with a mirror's topic selection: the
+//! include and exclude patterns from its configuration.
 
 use std::sync::Arc;
 

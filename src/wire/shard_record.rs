@@ -1,4 +1,7 @@
-//! A record of a state partition, of any type, as bytes and back. Must not interpret a record.
+//! Encodes and decodes any record of the state topic, in which truemirror stores its mirroring
+//! state (a *shard* is one partition of that topic). It dispatches by record type to `state_record`
+//! for the original types, `commands_record` for a pair's commands, and `note_record` for the small
+//! facts that older versions ignore.
 
 use bytes::Bytes;
 use truemirror_domain::state_topic::shard_record::ShardRecord;

@@ -1,5 +1,7 @@
-//! The note about a stop as fields and back, for the state topic and the mirror calls. Must not
-//! judge the stop.
+//! The format of the record (a *note*) about a stop, that is, a failover of one topic. It is stored
+//! in the state topic and sent in DescribeStops responses. For each partition, it says where the
+//! mirrored log ends, why mirroring ended there, and how many records were left on the source.
+//! *Decided* records are those below the last stable offset.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use crate::schema::wire_struct;
 /// The number for a value that is not known.
 const UNKNOWN: i64 = -1;
 
-/// The endings by their stored numbers.
+/// The reasons why mirroring ended, by their stored numbers.
 const ENDINGS: [(i8, Ending); 6] = [
     (0, Ending::CaughtUp),
     (1, Ending::SourceSilent),
@@ -39,7 +41,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// The end of one copy. An unknown number is -1.
+    /// The result for one partition. An unknown number is -1.
     pub struct StoppedPartitionFields {
         partition_index: i32 [0..],
         ending: i8 [0..],
@@ -58,7 +60,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An empty range stands for no offsets.
+    /// The offsets at the end of the mirrored log at which a record may be missing or shifted. An
+    /// empty range means none.
     pub struct UnconfirmedFields {
         first_offset: i64 [0..],
         end_offset: i64 [0..],
@@ -166,7 +169,8 @@ impl StoppedPartitionFields {
         }
     }
 
-    /// An ending of a later version counts as given up, so that its records stay owed.
+    /// An ending that only a later version knows counts as given up, so that its records still
+    /// count as missing.
     pub(crate) fn to_partition(&self) -> StoppedPartition {
         let numbered = ENDINGS.iter().find(|(number, _)| *number == self.ending);
         StoppedPartition {

@@ -1,5 +1,6 @@
-//! The record of a switch as fields and back, for the state topic and the mirror calls. Must not
-//! know the steps' meaning.
+//! The format of a switch, the planned move of topics to the standby cluster: its options, its
+//! progress, and the response to a request for one. These fields are stored in the state topic and
+//! sent in mirror requests. `failover::switch` runs the steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ wire_struct! {
         fence: bool [0..],
         /// The stop raises the leader epochs.
         raise_epochs: bool [0..],
-        /// The time until the switch is given up, in milliseconds.
+        /// The time until the switch is aborted, in milliseconds.
         timeout_ms: i64 [0..],
     }
 }
@@ -37,7 +38,7 @@ wire_struct! {
         step: i8 [0..],
         /// The milliseconds of each step, by its number.
         took_ms: Vec<i64> [0..],
-        /// Why the step waits, or why the switch was given up.
+        /// Why the step is waiting, or why the switch was aborted.
         reason: Option<Arc<str>> [0..],
         /// Facts that the operator must read at the end.
         warnings: Vec<Arc<str>> [0..],
@@ -57,7 +58,7 @@ wire_struct! {
         topics: Vec<Arc<str>> [0..],
         /// The selected topics that were stopped before.
         stopped: Vec<Arc<str>> [0..],
-        /// For a dry run: why the switch would be refused, or null.
+        /// For a dry run: why the switch would be blocked, or null.
         obstacle: Option<Arc<str>> [0..],
         /// Lines about the clients on the source. A dry run names those that are active, and a
         /// switch without topics to move names the groups that it leaves behind.

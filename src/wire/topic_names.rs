@@ -1,5 +1,8 @@
-//! States for each request where it and its response have names of topics, or why they need no
-//! translation. Must not know why names change.
+//! Translates topic names on connections to a source cluster. A mirror can add a prefix to its
+//! destination topics, such as `east.orders` for `orders`. The code uses the prefixed name (the
+//! *copy*) throughout, so requests to the source need the *original* name, and responses need the
+//! prefix again. For every request type, this file either translates the names or says why none
+//! need it.
 
 use std::sync::Arc;
 
@@ -28,7 +31,7 @@ use crate::schema::{Request, Translation};
 /// The resource type of topics, in ACLs and in configs.
 const TOPIC: i8 = 2;
 
-/// States that these requests and their responses pass a connection unchanged.
+/// Declares that these requests and their responses need no translation.
 macro_rules! untranslated {
     ($($request:ty,)+) => {$(
         impl Translation for $request {
@@ -199,7 +202,8 @@ impl Translation for ListOffsetsRequest {
         }
     }
 
-    /// The first partition speaks for all: truemirror never mixes log starts with other questions.
+    /// Checks only the first partition: truemirror never mixes log start offsets with other lookups
+    /// in one request.
     fn is_for_log_starts(&self) -> bool {
         let first_partition = self
             .topics
@@ -329,7 +333,8 @@ impl Translation for admin::DescribeAclsRequest {
             let is_for_all_topics = resource.resource_name.as_str() == "*"
                 && resource.pattern_type == PatternType::Literal.number();
             if is_for_all_topics {
-                // A right on all topics of the source is no right on the destination's own topics.
+                // An ACL on all topics of the source must not apply to the destination's own
+                // topics.
                 resource.resource_name = text(prefix.text());
                 resource.pattern_type = PatternType::Prefixed.number();
             } else {
@@ -462,7 +467,7 @@ mod tests {
 
     // The groups in these tables have names like topics, and must keep them.
     #[test]
-    fn each_request_gets_the_names_of_the_originals() {
+    fn the_topic_prefix_is_removed_from_requests_to_the_source() {
         request_gets_original(|name| {
             let by_name = with!(fetch::FetchTopic, topic = name.into());
             let by_id = fetch::FetchTopic::default();
@@ -535,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn each_response_gets_the_names_of_the_copies() {
+    fn the_topic_prefix_is_added_to_responses_from_the_source() {
         response_gets_copy::<fetch::FetchRequest>(|name| {
             let by_name = with!(fetch::FetchableTopicResponse, topic = name.into());
             let by_id = fetch::FetchableTopicResponse::default();
@@ -622,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_on_all_topics_becomes_a_right_on_the_prefix() {
+    fn a_wildcard_topic_acl_becomes_a_prefixed_acl() {
         let on_all_groups = acl_resource(GROUP, "*", PatternType::Literal);
         let on_all_topics = acl_resource(TOPIC, "*", PatternType::Literal);
         let mut response = DescribeAclsResponse::default()
@@ -635,7 +640,7 @@ mod tests {
     }
 
     #[test]
-    fn only_log_starts_that_the_broker_gave_are_raised() {
+    fn log_start_offsets_are_raised_only_if_the_broker_returned_one() {
         use list_offsets::{
             EARLIEST, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
             ListOffsetsResponse, ListOffsetsTopic, ListOffsetsTopicResponse,

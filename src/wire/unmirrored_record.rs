@@ -1,4 +1,7 @@
-//! The fields of the notes about topics that are no longer mirrored.
+//! The stored format of the state topic records (*notes*) about topics that are no longer mirrored,
+//! because they were deleted or recreated on the source, deselected or finished. They say why
+//! mirroring ended, what the copy on the destination contains, and its *outlook*: whether it
+//! expires, is replaced, or is kept for a given reason.
 
 use std::sync::Arc;
 
@@ -122,7 +125,7 @@ impl UnmirroredFields {
                 DELETED => UnmirroredCause::Deleted,
                 RECREATED => UnmirroredCause::Recreated,
                 FINISHED => UnmirroredCause::Finished,
-                // The cause of a newer version must not make a copy expire.
+                // A cause that only a newer version knows must not make a copy expire.
                 _ => UnmirroredCause::Deselected,
             },
             since_ms: self.since_ms,

@@ -1,5 +1,6 @@
-//! The fields of the watch on a stopped topic's source, in records and messages. Must not judge
-//! them.
+//! The format of the *source watch*, in state topic records and in messages. After a failover,
+//! truemirror keeps watching the old source topic for producers that still write to it. These
+//! fields hold the number of late records in each partition, and the producers that wrote them.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
-//! The calls to brokers that carry no records. Their messages come from the crate kafka-protocol.
-//! Must decode only the responses of configured brokers, because the decoder of that crate reserves
-//! as much memory as a count in the message says.
+//! The Kafka requests that carry no records, such as those for metadata, topics, configs, ACLs and
+//! consumer offsets. Their message types come from the kafka-protocol crate; this file adapts them
+//! to our codec and lists the versions in use. Decode only responses from configured brokers with
+//! them, because that crate's decoder allocates as much memory as a count in the message claims.
 //!
-//! `default()` of these messages leaves a nullable field empty, not null. An empty filter of names
-//! means no name.
+//! `default()` of these messages leaves a nullable field empty, not null. An empty name filter
+//! matches nothing.
 
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
@@ -26,7 +27,7 @@ macro_rules! calls {
     )+
 
         #[test]
-        fn the_table_agrees_with_the_messages() {
+        fn api_keys_and_versions_match_the_kafka_protocol_crate() {
             $( tests::agrees::<$request>(); )+
         }
     };
@@ -110,7 +111,7 @@ calls! {
     AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
 }
 
-/// A text for one of these requests.
+/// Converts a string for use in one of these requests.
 pub fn text<T: From<StrBytes>>(text: &str) -> T {
     StrBytes::from_string(text.to_owned()).into()
 }
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_cut_or_left_over_are_errors() {
+    fn truncated_input_and_trailing_bytes_are_errors() {
         let response = DescribeAclsResponse::default().with_error_message(Some("no".into()));
         let mut w = Writer::new();
         response.encode_body(3, &mut w);

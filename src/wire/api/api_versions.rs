@@ -1,6 +1,6 @@
-//! The APIs and versions that a broker speaks. This is the first request on every connection
-//! (KIP-35, KIP-511). Must not interpret a response. After Kafka 4.4's `ApiVersionsRequest.json`,
-//! `ApiVersionsResponse.json`.
+//! The ApiVersions messages (KIP-35, KIP-511), which list the APIs and versions that a broker
+//! supports. This is the first request on every connection. The definitions follow Kafka 4.4's
+//! `ApiVersionsRequest.json` and `ApiVersionsResponse.json`.
 
 use std::sync::Arc;
 

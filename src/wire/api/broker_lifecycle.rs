@@ -1,9 +1,9 @@
-//! How a broker joins a cluster without ZooKeeper, stays in it and leaves (KIP-631, KIP-1066).
-//! truemirror sends these calls in a takeover, in which it registers as a broker. Only controllers
-//! answer BrokerRegistration and BrokerHeartbeat. Must not interpret a response. After Kafka 4.4's
-//! `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`,
-//! `BrokerHeartbeatRequest.json`, `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`,
-//! `UnregisterBrokerResponse.json`.
+//! The messages with which a broker joins a KRaft cluster, stays in it and leaves (KIP-631,
+//! KIP-1066). truemirror sends them during a takeover, in which it briefly registers as a broker.
+//! Only controllers serve BrokerRegistration and BrokerHeartbeat. The definitions follow Kafka
+//! 4.4's `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`,
+//! `BrokerHeartbeatRequest.json`, `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`
+//! and `UnregisterBrokerResponse.json`.
 
 use std::sync::Arc;
 
@@ -156,7 +156,7 @@ mod tests {
     use crate::bounded::Writer;
     use crate::schema::Message;
 
-    /// Kafka 4.4.0 has accepted these bytes behind the fields of version 1.
+    /// Kafka 4.4.0 accepted these bytes after the fields of version 1.
     #[test]
     fn cordoned_directories_are_written_as_kafka_reads_them() {
         let tags = |cordoned_log_dirs| {

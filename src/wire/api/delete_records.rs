@@ -1,5 +1,5 @@
-//! Raising the log start offset (KIP-107). Must not interpret a response.
-//! After Kafka 4.4's `DeleteRecordsRequest.json`, `DeleteRecordsResponse.json`.
+//! The DeleteRecords messages (KIP-107), which raise the log start offset of a partition. The
+//! definitions follow Kafka 4.4's `DeleteRecordsRequest.json` and `DeleteRecordsResponse.json`.
 
 use std::sync::Arc;
 

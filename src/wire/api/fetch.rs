@@ -1,6 +1,6 @@
-//! Reading record batches, with incremental sessions (KIP-227), divergence detection (KIP-595) and
-//! topic ids (KIP-516). Must not interpret a response. After Kafka 4.4's `FetchRequest.json`,
-//! `FetchResponse.json`.
+//! The Fetch messages, which read record batches, with incremental sessions (KIP-227), divergence
+//! detection (KIP-595) and topic IDs (KIP-516). The definitions follow Kafka 4.4's
+//! `FetchRequest.json` and `FetchResponse.json`.
 
 use std::sync::Arc;
 
@@ -10,11 +10,12 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
 use crate::error_code::ErrorCode;
 use crate::schema::{wire_api, wire_struct};
 
-/// The last version that names topics. Later ones have ids only, which a topic of a cluster with
-/// `inter.broker.protocol.version` below 2.8 does not have.
+/// The last version that identifies topics by name. Later versions use only IDs, which topics do
+/// not have on a cluster with `inter.broker.protocol.version` below 2.8.
 pub const LAST_BY_NAME: i16 = 12;
 
-/// The last version that truemirror uses as a consumer. Later ones only bring fields for followers.
+/// The last version that truemirror uses as a consumer. Later versions only add fields for
+/// followers.
 pub const LAST_FOR_CONSUMERS: i16 = 13;
 
 wire_api! {
@@ -105,7 +106,7 @@ wire_struct! {
         log_start_offset: i64 [5..] = -1,
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
         preferred_read_replica: BrokerId [11..] = BrokerId(-1),
-        /// Record batches as they lie in the log; the last one may be cut off.
+        /// Record batches as they are stored in the log; the last one may be truncated.
         records: Option<Bytes> [0..],
     }
     tagged {

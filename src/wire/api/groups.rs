@@ -1,9 +1,9 @@
-//! Membership of groups in the classic protocol, with static members (KIP-345). Must not interpret
-//! a response. After Kafka 4.4's `FindCoordinatorRequest.json`, `FindCoordinatorResponse.json`,
+//! The messages for group membership in the classic protocol, with static members (KIP-345). The
+//! supported versions start at those of Kafka 2.3, the first with `group.instance.id`. The
+//! definitions follow Kafka 4.4's `FindCoordinatorRequest.json`, `FindCoordinatorResponse.json`,
 //! `JoinGroupRequest.json`, `JoinGroupResponse.json`, `HeartbeatRequest.json`,
 //! `HeartbeatResponse.json`, `LeaveGroupRequest.json`, `LeaveGroupResponse.json`,
-//! `SyncGroupRequest.json`, `SyncGroupResponse.json`; from the versions of Kafka 2.3 on, the first
-//! with `group.instance.id`.
+//! `SyncGroupRequest.json` and `SyncGroupResponse.json`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Up to which offset a leader epoch reaches (KIP-101, KIP-320). Must not interpret a response.
-//! After Kafka 4.4's `OffsetForLeaderEpochRequest.json`, `OffsetForLeaderEpochResponse.json`.
+//! The OffsetForLeaderEpoch messages (KIP-101, KIP-320), which find the end offset of a leader
+//! epoch. The definitions follow Kafka 4.4's `OffsetForLeaderEpochRequest.json` and
+//! `OffsetForLeaderEpochResponse.json`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Where logs start and end. Must not interpret a response.
-//! After Kafka 4.4's `ListOffsetsRequest.json`, `ListOffsetsResponse.json`.
+//! The ListOffsets messages, which find the start or end offset of a log, or the offset for a
+//! timestamp. Requests that need a newer version have types of their own. The definitions follow
+//! Kafka 4.4's `ListOffsetsRequest.json` and `ListOffsetsResponse.json`.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ pub const EARLIEST: i64 = -2;
 /// The timestamp that asks for the end of a log.
 pub const LATEST: i64 = -1;
 
-/// The timestamp that asks for the highest time in a log. Needs [`ListMaxTimestampRequest`].
+/// The timestamp that asks for the record with the highest timestamp. Needs
+/// [`ListMaxTimestampRequest`].
 pub const MAX_TIMESTAMP: i64 = -3;
 
 wire_api! {

@@ -1,5 +1,5 @@
-//! DescribeLogDirs: the sizes of the logs on one broker. Must not interpret a response.
-//! After Kafka 4.4's `DescribeLogDirsRequest.json`, `DescribeLogDirsResponse.json`.
+//! The DescribeLogDirs messages, which report the sizes of the logs on one broker. The definitions
+//! follow Kafka 4.4's `DescribeLogDirsRequest.json` and `DescribeLogDirsResponse.json`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The Kafka messages that truemirror speaks, one file per family of calls. Must not do I/O.
+//! The Kafka protocol messages that truemirror uses, with one file for each family of APIs. These
+//! modules only encode and decode; they do no I/O and do not interpret responses.
 
 pub mod admin;
 pub mod api_versions;

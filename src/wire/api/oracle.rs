@@ -1,5 +1,6 @@
-//! Checks every message and version against another implementation (the crate kafka-protocol), both
-//! ways, and against malicious bytes. Must not be needed outside tests.
+//! Tests only: checks our codec for every Kafka message and version against an independent
+//! implementation, the kafka-protocol crate ("theirs"), in both directions. Also checks that
+//! truncated, mutated and malicious bytes never cause a panic or a huge allocation.
 
 use std::sync::LazyLock;
 
@@ -76,9 +77,9 @@ fn bytes_of<M: Message>(message: &M, version: i16) -> Bytes {
     writer.into_bytes().unwrap()
 }
 
-/// Every scalar field as "name: value" from a debug text: what is left once newtypes, options,
-/// struct names and the order of tagged fields (declared elsewhere in the other implementation) are
-/// taken away.
+/// Extracts every scalar field from `Debug` output as "name: value". This ignores newtypes,
+/// options, struct names and the order of tagged fields, all of which differ between the two
+/// implementations.
 fn facts(debug: &str) -> Vec<String> {
     static PATTERNS: LazyLock<[Regex; 7]> = LazyLock::new(|| {
         [
@@ -107,7 +108,7 @@ fn facts(debug: &str) -> Vec<String> {
     let text = replaced(&text, uuid, |uuid| uuid.replace('-', ""));
     let text = replaced(&text, slices, str::to_owned);
     let text = replaced(&text, wrapper, |_| String::new());
-    // They cannot name a field like the keyword.
+    // kafka-protocol cannot name a field after the keyword `match`.
     let text = text.replace("_match: ", "match: ");
     let facts = scalar.find_iter(&text);
     facts.map(|fact| fact.as_str().to_owned()).collect()
@@ -118,8 +119,8 @@ where
     O: Message + std::fmt::Debug + PartialEq,
     T: Encodable + Decodable + std::fmt::Debug,
 {
-    // They do not have the newest heartbeats of brokers, nor the lag of share groups.
-    // `broker_lifecycle` and `share_offsets` have tests with these bytes.
+    // kafka-protocol has neither the newest BrokerHeartbeat version nor the lag of share groups.
+    // `broker_lifecycle` and `share_offsets` test those bytes.
     let is_known = |version: &i16| match name {
         "BrokerHeartbeatRequest" | "BrokerHeartbeatResponse" => *version < 2,
         "DescribeShareGroupOffsetsRequest" | "DescribeShareGroupOffsetsResponse" => *version < 1,
@@ -144,8 +145,7 @@ where
                     panic!("{name} v{version} seed {seed}: {error}\n{ours:#?}")
                 });
             assert_eq!(back, ours, "{name} v{version} seed {seed}");
-            // Slow, and the same seeds say the same: field names and values need no more than
-            // these.
+            // Comparing field names and values is slow, and a few seeds are enough for it.
             if seed >= 12 {
                 continue;
             }
@@ -153,7 +153,7 @@ where
             let theirs = format!("{theirs:?}");
             let mut only_theirs = facts(&theirs);
             for fact in facts(&ours) {
-                // They do not have these fields yet.
+                // kafka-protocol does not have these fields yet.
                 if fact == "cordoned_log_dirs: None" || fact == "lag: -1" {
                     continue;
                 }
@@ -161,7 +161,8 @@ where
                 let at = at.unwrap_or_else(|| panic!("{name} v{version} seed {seed}: {fact}"));
                 only_theirs.remove(at);
             }
-            // They also have the fields of versions that we do not speak: those must be untouched.
+            // Their structs also have the fields of versions that we do not support. These must
+            // keep their defaults.
             for fact in only_theirs {
                 let untouched = [
                     "0",
@@ -184,7 +185,7 @@ where
 }
 
 #[test]
-fn every_message_reads_and_writes_like_another_implementation() {
+fn every_message_round_trips_through_the_kafka_protocol_crate() {
     for_every_message!(same_both_ways theirs);
 }
 
@@ -203,7 +204,7 @@ where
 }
 
 #[test]
-fn every_mirror_message_reads_what_it_wrote() {
+fn every_mirror_message_round_trips() {
     for_every_mirror_message!(reads_what_it_wrote);
 }
 
@@ -238,13 +239,13 @@ fn bad_bytes_are_errors<O: Message>(name: &str) {
 }
 
 #[test]
-fn cut_mutated_and_random_bytes_never_panic() {
+fn truncated_mutated_and_random_bytes_never_panic() {
     for_every_message!(bad_bytes_are_errors);
     for_every_mirror_message!(bad_bytes_are_errors);
 }
 
-/// Writes the largest count at every position of a good message. Wherever an array or a length
-/// stands, it is hit.
+/// Writes the largest possible count at every position of a valid message, so that every array
+/// count and length field is hit.
 fn hostile_counts_are_errors<O: Message>(name: &str) {
     const COMPACT: &[u8] = &[0xff, 0xff, 0xff, 0xff, 0x0f];
     const CLASSIC: &[u8] = &[0x7f, 0xff, 0xff, 0xff];
@@ -255,7 +256,8 @@ fn hostile_counts_are_errors<O: Message>(name: &str) {
             let good = bytes_of(&O::sample(O::layout(version), &mut seed), version);
             for at in 0..good.len() {
                 for count in [COMPACT, CLASSIC] {
-                    // In place of one byte, and over the bytes that are there.
+                    // Once replacing a single byte, and once overwriting as many bytes as the count
+                    // has.
                     for skip in [1, count.len()] {
                         let mut bytes = good[..at].to_vec();
                         bytes.extend_from_slice(count);
@@ -272,7 +274,7 @@ fn hostile_counts_are_errors<O: Message>(name: &str) {
 }
 
 #[test]
-fn hostile_counts_at_every_position_never_size_an_allocation() {
+fn a_huge_count_at_any_position_never_causes_a_huge_allocation() {
     for_every_message!(hostile_counts_are_errors);
     for_every_mirror_message!(hostile_counts_are_errors);
 }

@@ -1,5 +1,5 @@
-//! Appending record batches. Must not interpret a response.
-//! After Kafka 4.4's `ProduceRequest.json`, `ProduceResponse.json`.
+//! The Produce messages, which append record batches. The definitions follow Kafka 4.4's
+//! `ProduceRequest.json` and `ProduceResponse.json`.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ wire_struct! {
     pub struct PartitionProduceResponse {
         index: i32 [0..],
         error_code: ErrorCode [0..],
-        /// The offset of the first record, on the answering broker; an old one for a duplicate.
+        /// The offset of the first record. For a duplicate batch, the offset of the original.
         base_offset: i64 [0..],
         /// -1 if this request appended the batch on a topic with CreateTime; a timestamp on a topic
         /// with LogAppendTime, and for a duplicate of a batch that was appended before (measured on

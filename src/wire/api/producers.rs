@@ -1,6 +1,7 @@
-//! Producer ids: lists the ids that a partition knows (KIP-664), and requests a new id. Must not
-//! interpret a response. After Kafka 4.4's `DescribeProducersRequest.json`,
-//! `DescribeProducersResponse.json`, `InitProducerIdRequest.json`, `InitProducerIdResponse.json`.
+//! The DescribeProducers messages (KIP-664), which list the producers of a partition, and
+//! InitProducerId, which allocates a producer ID. The definitions follow Kafka 4.4's
+//! `DescribeProducersRequest.json`, `DescribeProducersResponse.json`, `InitProducerIdRequest.json`
+//! and `InitProducerIdResponse.json`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Which brokers have the replicas of a partition, and which one leads (KIP-455, KIP-460). Must not
-//! interpret a response. After Kafka 4.4's `AlterPartitionReassignmentsRequest.json`,
+//! The messages for partition reassignments (KIP-455) and leader elections (KIP-460). The
+//! definitions follow Kafka 4.4's `AlterPartitionReassignmentsRequest.json`,
 //! `AlterPartitionReassignmentsResponse.json`, `ListPartitionReassignmentsRequest.json`,
-//! `ListPartitionReassignmentsResponse.json`, `ElectLeadersRequest.json`,
+//! `ListPartitionReassignmentsResponse.json`, `ElectLeadersRequest.json` and
 //! `ElectLeadersResponse.json`.
 
 use std::sync::Arc;

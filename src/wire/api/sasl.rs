@@ -1,6 +1,7 @@
-//! Logging in (KIP-43, KIP-152, KIP-368). Must not interpret a response, nor print the bytes of a
-//! SASL message. After Kafka 4.4's `SaslHandshakeRequest.json`, `SaslHandshakeResponse.json`,
-//! `SaslAuthenticateRequest.json`, `SaslAuthenticateResponse.json`.
+//! The messages for SASL authentication (KIP-43, KIP-152, KIP-368). Their payload may contain a
+//! password, so `Debug` never prints it. The definitions follow Kafka 4.4's
+//! `SaslHandshakeRequest.json`, `SaslHandshakeResponse.json`, `SaslAuthenticateRequest.json` and
+//! `SaslAuthenticateResponse.json`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ wire_struct! {
     }
 }
 
-/// A message of the mechanism. It may have a password.
+/// A message of the SASL mechanism. It may contain a password.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AuthBytes(pub Bytes);
 
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_are_written_as_the_other_implementation_writes_them_and_not_shown() {
+    fn sasl_messages_match_kafka_protocol_and_debug_hides_the_password() {
         for version in 0..=2 {
             let request = SaslAuthenticateRequest {
                 auth_bytes: AuthBytes(Bytes::from_static(b"hunter2")),

@@ -1,6 +1,6 @@
-//! The start offsets and the lag of share groups (KIP-932, KIP-1226). Must not interpret a
-//! response. After Kafka 4.4's `DescribeShareGroupOffsetsRequest.json`,
-//! `DescribeShareGroupOffsetsResponse.json`.
+//! The DescribeShareGroupOffsets messages (KIP-932, KIP-1226), which report the start offsets and
+//! lag of share groups. The definitions follow Kafka 4.4's `DescribeShareGroupOffsetsRequest.json`
+//! and `DescribeShareGroupOffsetsResponse.json`.
 
 use std::sync::Arc;
 

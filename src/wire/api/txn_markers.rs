@@ -1,5 +1,6 @@
-//! Control batches that end a transaction on the partitions named. Must not interpret a response.
-//! After Kafka 4.4's `WriteTxnMarkersRequest.json`, `WriteTxnMarkersResponse.json`.
+//! The WriteTxnMarkers messages, which write the control batch that ends a transaction to the given
+//! partitions. The definitions follow Kafka 4.4's `WriteTxnMarkersRequest.json` and
+//! `WriteTxnMarkersResponse.json`.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! The mirror calls that change states: start, stop, pause, resume and recover topics, delete a
-//! mirror. Must not know when a change is allowed. After the schemas of KIP-1279's prototype of
-//! July 2026 (RecoverMirrorTopics: August 2026); the tags from 1000 on are ours.
+//! The messages of KIP-1279 that change a mirror: start, stop, pause, resume and recover topics,
+//! and delete a mirror. They follow the schemas of the KIP's prototype of July 2026
+//! (RecoverMirrorTopics: August 2026). Fields marked "Ours" are truemirror extensions, with tags
+//! from 1000 on.
 
 use std::sync::Arc;
 
@@ -14,21 +15,21 @@ use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 /// The pattern that `--all` sends.
 pub const ALL_TOPICS: &str = ".*";
 
-/// True if a command with these patterns also means the topics that come later.
+/// True if a command with these patterns also applies to topics that are created later.
 pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
     patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
 }
 
-/// What a process adds to its acceptance of a change of a topic. The released response has no field
-/// for it, so it travels as a fixed sentence in place of an error message.
+/// Extra information about an accepted change of a topic. The released response has no field for
+/// it, so it is sent as a fixed sentence in the error message field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicRemark {
-    /// The stop raises the leader epochs. An older process skips the request's field for that, and
-    /// makes no remark.
+    /// The stop raises the leader epochs. An older process ignores that field of the request, and
+    /// sends no remark.
     RaisesEpochs,
-    /// The recovery retries nothing, and only ends the alarm about writes after the stop.
+    /// `recover` retries nothing, and only dismisses the warning about writes after the stop.
     AcknowledgesWrites,
-    /// The recovery retries nothing, and only ends another task.
+    /// `recover` retries nothing, and only acknowledges some other finding that needed action.
     AcknowledgesTask,
 }
 

@@ -1,5 +1,6 @@
-//! The facts that all changing calls have in common, so that the command line and the listener
-//! agree on which of them reports a command. Must not log.
+//! Classifies the mirror requests: which of them change something on an operator's behalf, and
+//! where their responses have the results. The command line and the listener both use this, so they
+//! agree on which of them logs a command.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use super::views::{DescribeClusterMirrorsRequest, ListClusterMirrorsRequest};
 use crate::schema::Request;
 use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
-/// The act that an operator requests.
+/// The action that an operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorAct {
     Start,
@@ -33,13 +34,13 @@ pub enum OperatorAct {
     Switch,
     Failover,
     Finish,
-    /// The second call of `failover --abandon-source`.
+    /// The second request of `failover --abandon-source`.
     AbandonSource,
 }
 
 impl OperatorAct {
-    /// The name of the command. A `typed` name counts only if it is a name of this act, so that a
-    /// caller cannot pass a failover off as a pause.
+    /// The name of the command. A `typed` name is used only if it is an alias for this action, so
+    /// that a caller cannot pass a failover off as a pause.
     pub fn command(self, typed: Option<&str>) -> &'static str {
         match self {
             Self::Start => "start",
@@ -58,7 +59,7 @@ impl OperatorAct {
     }
 }
 
-/// The request of a call that needs the role operator.
+/// A change request, which needs the operator role.
 #[derive(Clone, Debug)]
 pub struct RequestedChange {
     pub act: OperatorAct,
@@ -74,9 +75,9 @@ pub enum ChangeResults<'r> {
     Switch(&'r SwitchResult),
 }
 
-/// The request of any call of the listener.
+/// Any request that the listener serves.
 pub trait MirrorRequest: Request {
-    /// `None` unless an operator changes something with this call.
+    /// `None` unless this request changes something for an operator.
     fn change(&self) -> Option<RequestedChange> {
         None
     }
@@ -93,7 +94,7 @@ impl MirrorRequest for DescribeReadinessRequest {}
 impl MirrorRequest for DescribeSignsRequest {}
 impl MirrorRequest for DescribeStopsRequest {}
 impl MirrorRequest for ListClusterMirrorsRequest {}
-/// The call that follows a permit logs the command.
+/// Not logged as a change: the request that follows the permit logs the command.
 impl MirrorRequest for PermitRepairsRequest {}
 impl MirrorRequest for ReadMirrorStatesRequest {}
 impl MirrorRequest for ReportCommandRequest {}
@@ -127,7 +128,7 @@ changing_calls! {
     DeleteClusterMirrorRequest: Delete;
 }
 
-/// Older commands and other processes also send a switch with this call.
+/// Older versions of the command, and other processes, also use this request for a switch.
 impl MirrorRequest for StopMirrorTopicsRequest {
     fn change(&self) -> Option<RequestedChange> {
         let act = if self.switch == SwitchOptionsFields::default() {

@@ -1,5 +1,6 @@
-//! The facts about an operator's command that only its caller has, for the log of a process: the
-//! typed name, and the result of a command that makes no changing call. Must not log.
+//! Carries what only the command line knows about an operator's command to the daemon's audit log.
+//! The command name, as it was typed, is sent in the client ID. A command that sends no change
+//! request, such as a dry run, reports its result with the ReportCommand request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,8 +14,8 @@ pub const PEER_CLIENT_ID: &str = "truemirror-peer";
 /// The client id of the command line.
 pub const COMMAND_CLIENT_ID: &str = "truemirror-cli";
 
-/// The client id of a command that was typed with this name. The released requests have no field
-/// for the name, and a call of its own would delay a failover.
+/// The client ID for a command that was typed with this name. The released requests have no field
+/// for the name, and an extra request would delay a failover.
 pub fn client_id_of_command(name: &str) -> String {
     format!("{COMMAND_CLIENT_ID}/{name}")
 }
@@ -29,7 +30,7 @@ pub fn typed_name(client_id: &str) -> Option<&str> {
 pub enum CommandResult {
     /// The change is recorded, and the partitions follow it.
     Accepted,
-    /// A switch goes on in the coordinator of its mirror.
+    /// A switch has started, and continues in the mirror's coordinator.
     Begun,
     AlreadyRunning,
     Done,
@@ -62,7 +63,7 @@ impl fmt::Display for CommandResult {
 }
 
 impl CommandResult {
-    /// The result of a call that has this error as a whole.
+    /// The result of a request that failed as a whole with this error.
     pub fn of_error(code: ErrorCode) -> Self {
         match code {
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Self::NotAuthorized,
@@ -73,7 +74,7 @@ impl CommandResult {
         }
     }
 
-    /// The words for a dry run, which must not read like a change.
+    /// The wording for a dry run, which must not read like a change.
     pub fn of_dry_run(self) -> String {
         match self {
             Self::Accepted | Self::Begun | Self::Done => "dry run, nothing changed".to_owned(),
@@ -88,12 +89,12 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Asks a process to log a command that has ended without a changing call.
+    /// Asks a process to log a command that has ended without sending a change request.
     pub struct ReportCommandRequest {
         /// The name, as it was typed.
         command: Arc<str> [0..],
         mirror_name: Option<Arc<str>> [0..],
-        /// The words of a [`CommandResult`].
+        /// The text of a [`CommandResult`].
         result: Arc<str> [0..],
         /// The cause of a bad result, or the extent of the change.
         detail: Option<Arc<str>> [0..],

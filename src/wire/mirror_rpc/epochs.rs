@@ -1,11 +1,13 @@
-//! The forecast of a stop that raises the leader epochs. Must not compute anything.
+//! truemirror's extension to DescribeClusterMirrors that forecasts the effect of `--raise-epochs`.
+//! That flag makes a switch or failover raise the destination's leader epochs above those of the
+//! source, so that running consumers can move without a restart.
 
 use std::sync::Arc;
 
 use crate::schema::wire_struct;
 
 wire_struct! {
-    /// Ours: the forecast for one mirror.
+    /// The forecast for one mirror.
     pub struct EpochForecast {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
@@ -23,11 +25,12 @@ wire_struct! {
         topic_name: Arc<str> [0..],
         /// The partition index.
         partition_index: i32 [0..],
-        /// The epoch would rise by so much.
+        /// By how much the epoch would rise.
         steps: i32 [0..],
         /// Why the epoch cannot rise although it is too low, or null.
         obstacle: Option<Arc<str>> [0..],
-        /// A consumer at the end of the copy would go back by so many offsets; -1 if unknown.
+        /// How many offsets a consumer at the end of the mirrored log would reprocess; -1 if
+        /// unknown.
         repeated_offsets: i64 [0..] = -1,
     }
 }

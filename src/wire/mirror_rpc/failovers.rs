@@ -1,7 +1,9 @@
-//! Our own calls around a switch and a stop. Must not judge either.
+//! truemirror's own requests for a switch (a planned move) and a stop (a failover): start a switch,
+//! stop waiting for the source, and query the results of stops, the progress of partitions, and
+//! affected applications.
 //!
-//! The calls of KIP-1279 stay as they are, so a command of an older version gets the checks that it
-//! had.
+//! They are separate from the requests of KIP-1279, which stay unchanged, so that an older version
+//! of the command still gets the checks that it had.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +26,12 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Begins a switch, unless the verdict on readiness has an obstacle.
+    /// Starts a switch, unless the readiness check finds a blocker.
     pub struct BeginSwitchRequest {
         mirror_name: Arc<str> [0..],
         options: SwitchOptionsFields [0..],
         dry_run: bool [0..],
-        /// Missing rights of applications are no obstacle.
+        /// Do not block the switch if applications are missing permissions.
         ignore_rights: bool [0..],
         /// The process must not forward the request.
         is_forwarded: bool [0..],
@@ -50,7 +52,7 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Ends the wait of running stops for their source.
+    /// Makes the stops in progress give up waiting for their source.
     pub struct AbandonSourceRequest {
         mirror_name: Arc<str> [0..],
         topics: Vec<Arc<str>> [0..],
@@ -104,7 +106,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests the observations of the owners of a mirror's partitions.
+    /// Requests what only the process that owns a partition knows: how far behind it is, and how it
+    /// was stopped.
     pub struct DescribeCopiesRequest {
         mirror_name: Arc<str> [0..],
         /// The process answers only for its own partitions.
@@ -185,7 +188,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests the signs at a mirror's destination of applications with positions outside Kafka.
+    /// Requests the signs, on a mirror's destination, of applications that store their position
+    /// outside Kafka.
     pub struct DescribeSignsRequest {
         mirror_name: Arc<str> [0..],
     }
@@ -203,7 +207,7 @@ wire_struct! {
     pub struct DescribedSign {
         /// The name of an [`OutsidePosition`].
         position: Arc<str> [0..],
-        /// A group or a transactional id, in words.
+        /// A description of the group or transactional ID that was found.
         sign: Arc<str> [0..],
     }
 }

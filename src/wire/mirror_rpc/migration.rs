@@ -1,4 +1,6 @@
-//! Our own calls for a migration. Must not know the content of their reports.
+//! truemirror's own requests for migrating to another cluster. DescribeApplications lists the
+//! consumer groups and the topics that they use, and FinishMirror ends mirroring permanently. Their
+//! reports are JSON, which this file treats as opaque bytes.
 
 use std::sync::Arc;
 
@@ -53,7 +55,7 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
         /// The selected topics.
         topics: Vec<MirrorTopicResult> [0..],
-        /// The verdict from before the call, as JSON.
+        /// The result of the checks before the finish, as JSON.
         report: Bytes [0..],
     }
 }

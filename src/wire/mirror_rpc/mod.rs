@@ -1,9 +1,11 @@
-//! The mirror calls of KIP-1279, all in version 0, flexible from 0. Must not handle a call.
+//! The messages that truemirror's listener serves: the mirror requests of KIP-1279 (cluster
+//! mirroring), and truemirror's own with API keys from 10000 on. All are at version 0 and flexible.
+//! The `server` crate handles them.
 //!
 //! ReadMirrorStates and WriteMirrorStates have the keys, fields and numbers of the KIP's page of
-//! June 2026, the other calls those of the prototype of July 2026. "Ours" marks what truemirror has
-//! added. Such fields are tagged, from tag 1000 on, so that no later field of the KIP has the same
-//! tag. A peer that does not know them skips them.
+//! June 2026, and the other requests those of the prototype of July 2026. "Ours" marks a field that
+//! truemirror has added. Such fields are tagged, from tag 1000 on, so that they cannot collide with
+//! later fields of the KIP. A peer that does not know them skips them.
 
 mod changes;
 mod changing_calls;

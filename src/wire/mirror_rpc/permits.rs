@@ -1,8 +1,9 @@
-//! Our own call with which a command of a pair permits the repairs that it has shown to the
-//! operator. Must not decide whether a repair may run.
+//! The PermitRepairs request, truemirror's own, with which an operator's command approves the
+//! repairs that it has previewed. A *repair* removes records from a standby topic that has
+//! diverged, and a *permit* approves this up to given end offsets.
 //!
-//! The command asks for the log ends before its preview, and sends them back after the operator has
-//! agreed. So a permit covers no record that arrived after the preview.
+//! The command asks for the end offsets before its preview, and sends them back once the operator
+//! has confirmed. So a permit never covers a record that arrived after the preview.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// The ends of one topic at the destination.
+    /// The end offsets of one topic on the destination.
     pub struct TopicLogEnds {
         topic_name: Arc<str> [0..],
         /// The last eight bytes of the topic id.

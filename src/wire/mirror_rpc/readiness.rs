@@ -1,4 +1,6 @@
-//! Our own call, which asks a process for its verdicts on readiness. Must not know a verdict.
+//! The DescribeReadiness request, truemirror's own, which asks a process whether its mirrors are
+//! ready for a switch. `truemirror status` shows the result. The report is JSON, which this file
+//! treats as opaque bytes.
 
 use std::sync::Arc;
 
@@ -16,12 +18,13 @@ wire_struct! {
     pub struct DescribeReadinessRequest {
         /// The names of mirrors or of their pairs; an empty list means all mirrors.
         mirror_names: Vec<Arc<str>> [0..],
-        /// 0: only names and active topics. 1: also whether the clusters answer. 2: also the
+        /// 0: only names and active topics. 1: also whether the clusters are reachable. 2: also the
         /// findings. 3: also the lag.
         depth: i8 [0..],
-        /// A cluster that takes longer counts as silent.
+        /// A cluster that takes longer than this counts as unreachable.
         patience_ms: i32 [0..],
-        /// A failover waits for the response, so a source that has fallen silent gets less time.
+        /// A failover is waiting for the response, so a source that has stopped responding gets
+        /// less time.
         is_urgent: bool [0..],
         /// The process must not ask other processes.
         is_forwarded: bool [0..],

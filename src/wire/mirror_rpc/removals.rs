@@ -1,5 +1,6 @@
-//! The part of DescribeClusterMirrors that shows the records which a command would remove. All of
-//! it is ours. Must not decide anything.
+//! truemirror's extension to DescribeClusterMirrors that previews which records a command would
+//! remove. Starting, resuming or recovering a destination topic that has diverged from its source
+//! can truncate or delete it, so the command shows this preview first.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ wire_struct! {
         /// The topics. Without topics the response says only whether the mirror removes records at
         /// all.
         topic_names: Vec<Arc<str>> [0..],
-        /// True if the command also makes paused or stopped topics mirror.
+        /// True if the command also restarts mirroring of paused or stopped topics.
         starts: bool [0..],
         /// How long the comparison may take, in milliseconds.
         timeout_ms: i32 [0..],
@@ -47,7 +48,7 @@ wire_struct! {
         is_exact: bool [0..],
         /// The number of removed records that the source does not have.
         only_at_destination: i64 [0..] = -1,
-        /// The partitions that are cut; empty if the topic is deleted.
+        /// The partitions that would be truncated; empty if the topic would be deleted.
         cuts: Vec<PartitionCut> [0..],
         /// The reasons why nothing is removed yet, each with its remedy.
         obstacles: Vec<Arc<str>> [0..],
@@ -55,13 +56,13 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// The end of one log that would be removed.
+    /// The tail of one partition's log that would be removed.
     pub struct PartitionCut {
         /// The partition.
         partition_index: i32 [0..],
         /// The first removed offset.
         from_offset: i64 [0..],
-        /// The next offset of the log now.
+        /// The current log end offset.
         end_offset: i64 [0..],
         /// The number of records in between.
         records: i64 [0..],

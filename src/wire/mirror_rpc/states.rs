@@ -1,6 +1,7 @@
-//! ReadMirrorStates and WriteMirrorStates: the calls from the owner of a partition to the
-//! coordinator of its state. Must not interpret a state. After the schemas on the page of KIP-1279
-//! (June 2026), field by field; the tags from 1000 on are ours.
+//! The ReadMirrorStates and WriteMirrorStates messages of KIP-1279. The process that mirrors a
+//! partition (its owner) sends them to the process that stores the partition's state (its
+//! coordinator). They follow the schemas on the KIP's page (June 2026) field by field. Fields
+//! marked "Ours" are truemirror extensions, with tags from 1000 on.
 
 use std::sync::Arc;
 
@@ -132,8 +133,8 @@ wire_struct! {
         stopped_topics: Vec<Arc<str>> [0..],
     }
     tagged {
-        /// Ours: the process that asks. An owner appends `@` and its generation of the group; the
-        /// coordinator refuses another generation than its own with ILLEGAL_GENERATION.
+        /// Ours: the sending process. An owner appends `@` and its group generation. The
+        /// coordinator rejects a generation other than its own with ILLEGAL_GENERATION.
         1000 => incarnation: Arc<str> [0..] = Arc::from(""),
     }
 }
@@ -153,9 +154,9 @@ wire_struct! {
     pub struct WriteMirrorStatesPartition {
         /// The partition index.
         partition_index: i32 [0..],
-        /// The last mirror leader epoch, or -1 if not available: leave it.
+        /// The last mirror leader epoch, or -1 to leave it unchanged.
         last_mirror_epoch: i32 [0..] = -1,
-        /// The mirror partition state; -1: leave it.
+        /// The mirror partition state, or -1 to leave it unchanged.
         state: i8 [0..],
     }
     tagged {
@@ -163,12 +164,12 @@ wire_struct! {
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: why the partition is FAILED.
         1001 => error_message: Option<Arc<str>> [0..],
-        /// Ours: the offset, exclusive, up to which the partition was mirrored; -1: leave it.
+        /// Ours: the offset, exclusive, up to which the partition was mirrored; -1: unchanged.
         1002 => last_mirror_offset: i64 [0..] = -1,
         /// Ours: records below this offset are adopted, because they were there before the mirror;
-        /// -1: leave it.
+        /// -1: unchanged.
         1003 => adopted_below: i64 [0..] = -1,
-        /// Ours: the generation of the partition's producer id; -1: leave it.
+        /// Ours: the generation of the partition's producer ID; -1: unchanged.
         1004 => producer_generation: i32 [0..] = -1,
         /// Ours: the number of failures in a row; -1: never retry; -2: the coordinator counts.
         1005 => retry_attempt: i16 [0..] = -2,
@@ -178,15 +179,16 @@ wire_struct! {
         /// differs.
         1007 => diverged_at: i64 [0..] = -1,
         /// Ours: the first offset of a gap: records that the source removed before they were
-        /// copied; -1: none; -2: leave this field, `gap_end` and `uncertain_from`.
+        /// mirrored; -1: none; -2: this field, `gap_end` and `uncertain_from` are unchanged.
         1008 => gap_from: i64 [0..] = -2,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
         /// Ours: the copy may have missed deletions from this offset on; -1: none.
         1010 => uncertain_from: i64 [0..] = -1,
-        /// Ours: the history of the partition's turn; without topic ids: leave it.
+        /// Ours: the history of the partition's current period of mirroring; unchanged if it has no
+        /// topic IDs.
         1011 => history: HistoryFields [0..],
-        /// Ours: the stage of a fill; -1: leave it.
+        /// Ours: the stage of a fill; -1: unchanged.
         1080 => fill_stage: i8 [0..] = -1,
     }
 }
@@ -225,7 +227,7 @@ wire_struct! {
         error_code: ErrorCode [0..],
     }
     tagged {
-        /// Ours: the state epoch after the write, or the current one if the write was refused; -1
+        /// Ours: the state epoch after the write, or the current one if the write was rejected; -1
         /// if there is no state.
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: the message for `error_code`.

@@ -1,6 +1,6 @@
-//! The mirror calls with which an operator looks at mirrors and their partitions. Must not compute
-//! anything. After the schemas of KIP-1279's prototype of July 2026; the tags from 1000 on are
-//! ours.
+//! The ListClusterMirrors and DescribeClusterMirrors messages of KIP-1279, with which an operator
+//! inspects mirrors and their partitions. They follow the schemas of the KIP's prototype of
+//! July 2026. Fields and structs marked "Ours" are truemirror extensions, with tags from 1000 on.
 
 use std::sync::Arc;
 
@@ -155,7 +155,7 @@ wire_struct! {
         1001 => source_bootstrap: Arc<str> [0..] = Arc::from(""),
         /// Ours: the id of the source cluster; empty if not known.
         1002 => source_cluster_id: Arc<str> [0..] = Arc::from(""),
-        /// Ours: false if the source does not answer.
+        /// Ours: false if the source is unreachable.
         1003 => source_reachable: bool [0..] = true,
         /// Ours: the message for `error_code`, or the reason why the whole mirror is held up.
         1004 => error_message: Option<Arc<str>> [0..],
@@ -163,8 +163,8 @@ wire_struct! {
         1005 => jobs: Vec<DescribedMirrorJob> [0..],
         /// Ours: the running switch. With `only_switch` also the last one.
         1020 => switch: SwitchFields [0..],
-        /// Ours: the write fence of a switch at the source, in words, with the command that removes
-        /// it; or null.
+        /// Ours: a description of the write fence that a switch has set on the source, with the
+        /// command that removes it; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
         /// Ours: the active cluster of a mirror that has a pair, in words.
         1040 => pair_summary: Option<Arc<str>> [0..],
@@ -192,9 +192,9 @@ wire_struct! {
         partitions: Vec<DescribedMirrorPartition> [0..],
     }
     tagged {
-        /// Ours: configs that are held while the topic is mirrored.
+        /// Ours: the configs that are overridden while the topic is mirrored.
         1000 => held_configs: Vec<HeldConfig> [0..],
-        /// Ours: true if an ACL denies everybody but super users to write to the topic, until it is
+        /// Ours: true if an ACL denies writes to the topic for everyone but superusers, until it is
         /// STOPPED.
         1001 => write_denied: bool [0..],
         /// Ours: the desired state of the topic, as a number; -1 if not known. The states of its
@@ -203,7 +203,7 @@ wire_struct! {
         /// Ours: the state epoch of the topic's record, or -1.
         1003 => state_epoch: i32 [0..] = -1,
         /// Ours: the topic with the records that only the destination had before it was last
-        /// deleted or cut, or null.
+        /// deleted or truncated, or null.
         1004 => rescue_topic: Option<Arc<str>> [0..],
         /// Ours: the records that producers wrote to the source after the stop.
         1050 => records_after_stop: i64 [0..],
@@ -213,8 +213,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Ours: a config that has another value than it will have when the topic is
-    /// STOPPED.
+    /// Ours: a config that is overridden until the topic is STOPPED.
     pub struct HeldConfig {
         /// The config's name.
         name: Arc<str> [0..],
@@ -242,8 +241,8 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
     }
     tagged {
-        /// Ours: milliseconds since the destination last had everything that the source had
-        /// decided, or -1.
+        /// Ours: milliseconds since the destination last had everything below the source's last
+        /// stable offset, or -1.
         1000 => lag_ms: i64 [0..] = -1,
         /// Ours: the number of offsets at the source that wait for open transactions, or -1.
         1001 => undecided_records: i64 [0..] = -1,
@@ -315,7 +314,7 @@ wire_struct! {
         groups_unknown: Option<Arc<str>> [0..],
     }
     tagged {
-        /// `mirror.fetch.max_wait` in milliseconds, or -1. A stop waits so much longer for a dead
+        /// `mirror.fetch.max_wait` in milliseconds, or -1. A stop waits this much longer for a dead
         /// source.
         0 => long_poll_ms: i64 [0..] = -1,
     }
@@ -332,7 +331,8 @@ wire_struct! {
         least_records: i64 [0..],
         /// The upper bound of the number of records.
         most_records: i64 [0..],
-        /// Age of the oldest of them behind an open transaction in milliseconds, or -1.
+        /// The age in milliseconds of the oldest of them that an open transaction holds back, or
+        /// -1.
         waiting_ms: i64 [0..] = -1,
         /// The open transactions, or null if they are not known.
         transactions: Option<Vec<ForecastTransaction>> [0..],

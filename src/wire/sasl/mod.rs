@@ -1,7 +1,6 @@
-//! The SASL messages of client and server, as pure functions. Must not know sockets, tasks or
-//! clocks, nor the requests that carry the messages (SaslHandshake, SaslAuthenticate). It draws no
-//! random numbers: nonces and salts are arguments. Follows RFC 4422; the file of each mechanism
-//! names its own sources.
+//! The client and server sides of the SASL mechanisms, as pure functions. There is no I/O, clock or
+//! randomness: nonces and salts are arguments, and callers wrap the messages in SaslHandshake and
+//! SaslAuthenticate requests. Follows RFC 4422; the file of each mechanism names its own sources.
 //!
 //! Secrets are kept in memory that is wiped when it is dropped. This ends at the crypto library,
 //! whose own contexts for HMAC and PBKDF2 are not wiped.
@@ -17,7 +16,8 @@ pub use scram::{
 
 /// The longest SASL message that is accepted from a peer, in bytes. Peers send names, passwords,
 /// nonces and short errors: a few hundred bytes. 16 KiB leaves room for passwords that are tokens,
-/// and is small enough to accept before a login. The limit does not apply to our bearer tokens.
+/// and is small enough to accept before authentication. The limit does not apply to our bearer
+/// tokens.
 pub const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// A SASL mechanism. truemirror has the client of each, and the server of all but OAUTHBEARER.
@@ -79,8 +79,8 @@ impl std::fmt::Display for Mechanism {
 /// The longest part of a peer's error text that is quoted, in characters.
 const QUOTED_CHARS: usize = 120;
 
-/// The start of a peer's error text, in such a form that it can stand in a log: whatever is not
-/// printable ASCII becomes a question mark.
+/// The start of a peer's error text, made safe for the log: anything that is not printable ASCII
+/// becomes a question mark.
 fn printable_start(text: &[u8]) -> String {
     let shown = |byte: &u8| {
         if byte.is_ascii_graphic() || *byte == b' ' {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_as_they_are_written() {
+    fn mechanism_names_must_match_exactly() {
         for mechanism in Mechanism::ALL {
             assert_eq!(Mechanism::from_name(mechanism.name()), Some(mechanism));
             assert_eq!(mechanism.to_string(), mechanism.name());
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quotation_is_short_and_printable() {
+    fn the_error_text_of_a_peer_is_shortened_and_made_printable() {
         assert_eq!(
             printable_start("invalid\r\n\u{1b}[31m token \u{e9}".as_bytes()),
             "invalid???[31m token ??"

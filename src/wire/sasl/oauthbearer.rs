@@ -1,10 +1,10 @@
-//! SASL OAUTHBEARER, the client's side: a bearer token in one message. Must not know where tokens
-//! come from or when they end. After RFC 7628, RFC 6750 (section 2.1), and Kafka's
+//! The client side of SASL OAUTHBEARER, which sends a bearer token in one message. Callers obtain
+//! and renew the tokens. Follows RFC 7628, RFC 6750 (section 2.1), and Kafka's
 //! `OAuthBearerClientInitialResponse` and `OAuthBearerSaslClient`.
 //!
 //! ```text
 //! client  n,,^Aauth=Bearer <token>[^A<name>=<value>...]^A^A
-//! server  empty: accepted         or a JSON document: refused
+//! server  empty: accepted         or a JSON document: rejected
 //! client                          ^A, upon which the server ends the exchange with an error
 //! ```
 
@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::printable_start;
 
-/// The client's answer to a challenge that refuses its token (RFC 7628, section 3.2.3).
+/// The client's response to a challenge that rejects its token (RFC 7628, section 3.2.3).
 pub const ERROR_ANSWER: [u8; 1] = [1];
 
 /// A text that has this many of the first bytes of a token counts as a copy of the token.
@@ -72,7 +72,7 @@ pub fn first_message(
     Ok(message)
 }
 
-/// Why the server refuses `token`, in a form that can stand in a log; `None` if it accepts it.
+/// Why the server rejected `token`, in a form that is safe to log; `None` if it accepted it.
 ///
 /// The challenge is a JSON document (RFC 7628, section 3.2.2) with a code in `status`. Servers put
 /// more into it than the RFC says, so its start is quoted as it is. Nothing is quoted if the token
@@ -89,7 +89,7 @@ pub fn refusal(challenge: &[u8], token: &str) -> Option<String> {
 }
 
 fn repeats_token(challenge: &[u8], token: &str) -> bool {
-    // Only the start of the challenge is quoted, so a token further behind does not show.
+    // Only the start of the challenge is quoted, so a token that comes much later cannot leak.
     let searched = challenge
         .get(..super::MAX_MESSAGE_BYTES)
         .unwrap_or(challenge);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_stand_behind_the_token() {
+    fn extensions_follow_the_token() {
         let extensions = [("logicalCluster", "lkc-1"), ("identityPoolId", "pool-2")];
         let extensions = extensions.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_that_could_end_the_message_are_refused() {
+    fn empty_tokens_and_tokens_with_unprintable_bytes_are_rejected() {
         assert_eq!(first_message("", &[]).unwrap_err(), TokenError::Empty);
         for (token, at) in [
             ("abc\n", 3),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_quoted_and_acceptance_is_not() {
+    fn a_server_error_is_quoted_and_an_empty_challenge_means_success() {
         assert_eq!(refusal(b"", TOKEN), None);
         assert_eq!(
             refusal(br#"{"status":"invalid_token"}"#, TOKEN).unwrap(),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_comes_back_is_not_quoted() {
+    fn a_server_error_that_echoes_the_token_is_not_quoted() {
         for token in [TOKEN, "short"] {
             let challenge = format!(r#"{{"status":"bad token {token}"}}"#);
             let shown = refusal(challenge.as_bytes(), token).unwrap();
@@ -168,14 +168,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_challenge_is_read(challenge in proptest::collection::vec(any::<u8>(), 0..300), token in ".{0,40}") {
+        fn any_challenge_is_quoted_as_printable_text(challenge in proptest::collection::vec(any::<u8>(), 0..300), token in ".{0,40}") {
             if let Some(shown) = refusal(&challenge, &token) {
                 prop_assert!(shown.bytes().all(|b| b.is_ascii_graphic() || b == b' '));
             }
         }
 
         #[test]
-        fn any_token_is_sent_whole_or_refused(token in ".{0,40}") {
+        fn any_token_is_sent_intact_or_rejected(token in ".{0,40}") {
             if let Ok(message) = first_message(&token, &[]) {
                 prop_assert_eq!(message.iter().filter(|byte| **byte == 1).count(), 3);
                 let end = format!("Bearer {token}\x01\x01");

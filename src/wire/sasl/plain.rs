@@ -1,5 +1,6 @@
-//! SASL PLAIN: a user and a password in one message. Must not decide whether they are right.
-//! After RFC 4616 and Kafka's `PlainSaslServer`. The server answers with an empty message.
+//! Encodes and decodes SASL PLAIN, which sends a user name and a password in one message. The
+//! caller verifies them, and the server responds with an empty message. Follows RFC 4616 and
+//! Kafka's `PlainSaslServer`.
 
 use zeroize::Zeroizing;
 
@@ -83,8 +84,8 @@ pub fn encode(username: &str, password: &str) -> Result<Zeroizing<Vec<u8>>, Plai
 
 /// Reads the client's only message. The caller wipes `message`.
 ///
-/// An authorization id is accepted only if it is the user name, as in Kafka. Unlike Kafka, a
-/// password that contains NUL is refused and not cut.
+/// An authorization ID is accepted only if it equals the user name, as in Kafka. Unlike in Kafka, a
+/// password that contains NUL is rejected rather than truncated.
 pub fn decode(message: &[u8]) -> Result<Login, PlainError> {
     check_length(message.len())?;
     let text = std::str::from_utf8(message).map_err(|_| PlainError::NotUtf8)?;
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_input_is_refused() {
+    fn malformed_plain_messages_are_rejected() {
         let long = vec![b'x'; 10_000_000];
         let cases: [(&[u8], PlainError); 10] = [
             (b"", PlainError::Parts),
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_that_cannot_be_encoded_is_not_written() {
+    fn empty_oversized_or_nul_containing_credentials_cannot_be_encoded() {
         assert_eq!(encode("", "pw").unwrap_err(), PlainError::EmptyUsername);
         assert_eq!(encode("tim", "").unwrap_err(), PlainError::EmptyPassword);
         assert_eq!(encode("t\0m", "pw").unwrap_err(), PlainError::Parts);
@@ -184,14 +185,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_login_travels(username in "[^\0]{1,40}", password in "[^\0]{1,40}") {
+        fn any_username_and_password_round_trip(username in "[^\0]{1,40}", password in "[^\0]{1,40}") {
             let login = decode(&encode(&username, &password).unwrap()).unwrap();
             prop_assert_eq!(login.username, username);
             prop_assert_eq!(&*login.password, &password);
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..100)) {
+        fn arbitrary_bytes_never_decode_to_an_empty_username_or_password(bytes in proptest::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..100)) {
             if let Ok(login) = decode(&bytes) {
                 prop_assert!(!login.username.is_empty() && !login.password.is_empty());
             }

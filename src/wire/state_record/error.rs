@@ -1,12 +1,13 @@
-//! Why a record of the state topic cannot be read.
+//! The errors of decoding a record of the state topic, in which truemirror stores its mirroring
+//! state. Most of them mean that a newer version wrote the record.
 
 use thiserror::Error;
 
 use super::fields::VERSION;
 use crate::bounded::DecodeError;
 
-/// Why a record cannot be read. No error stops a coordinator: it leaves unknown records where they
-/// are.
+/// Why a record cannot be decoded. No such error stops the process that manages the state topic: it
+/// leaves unknown records in place.
 #[derive(Debug, Error)]
 pub enum StateRecordError {
     /// A record type of a later version.

@@ -1,4 +1,7 @@
-//! The record types of the state topic, and the fields of their keys and values.
+//! The stored format of the core records of the state topic, in which truemirror keeps its
+//! mirroring state: the number of each record type, and the fields of its key and value. The
+//! records describe a mirror, its topics and partitions, the ACLs that it has copied, and the
+//! coordinator (the process that writes a partition of the state topic).
 
 use std::sync::Arc;
 
@@ -94,7 +97,7 @@ wire_struct! {
 wire_struct! {
     /// Value of type 0.
     pub struct CoordinatorFields {
-        /// The sidecar's id.
+        /// The ID of the process.
         sidecar: Arc<str> [0..],
         /// The random id of this run of the process.
         incarnation: Arc<str> [0..],
@@ -133,7 +136,7 @@ wire_struct! {
     tagged {
         /// Counts the records of this key.
         0 => state_epoch: i32 [0..],
-        /// Records below this offset are adopted.
+        /// Records below this offset were there before the mirror, which has adopted them.
         1 => adopted_below: i64 [0..] = -1,
         /// The generation of our producer id.
         2 => producer_generation: i32 [0..],
@@ -164,13 +167,13 @@ wire_struct! {
         source_topic_id: TopicId [0..],
         /// The topic's id at the destination.
         destination_topic_id: TopicId [0..],
-        /// The values that `stop` sets back for held configs.
+        /// The configs that are overridden while mirroring, with the values that `stop` restores.
         restored_configs: Vec<ConfigFields> [0..],
     }
     tagged {
         /// The destination topic that is being recreated; all zero: none.
         0 => recreating: TopicId [0..],
-        /// The ACL that denies everybody to write to the destination topic is ours.
+        /// Whether truemirror created the ACL that denies all writes to the destination topic.
         1 => write_denied: bool [0..],
         /// The id of the write fence that the mirror has set at its source; 0: none.
         30 => fence_at_source: i64 [0..],
@@ -190,15 +193,16 @@ wire_struct! {
         /// The leader epochs of the source, and the progress of a stop that raises those of the
         /// copy.
         60 => leader_epochs: LeaderEpochsFields [0..],
-        /// The number of the mirror's turn in its pair.
+        /// The number of the current period in which this mirror of a pair mirrors the topic (its
+        /// turn).
         40 => turn: i32 [0..],
         /// The mirror claims the topic for the first time (1) or again (2); 0: no claim.
         41 => claim: i8 [0..],
-        /// The records in the rescue topic are not deleted or cut yet.
+        /// The records in the rescue topic have not been removed from the original topic yet.
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
         5 => first_partitions: i32 [0..] = -1,
-        /// The watch on the source after the stop.
+        /// Tracks writes to the source after the stop.
         50 => source_watch: SourceWatchFields [0..],
     }
 }
@@ -250,7 +254,7 @@ wire_struct! {
         destination_topic_id: TopicId [0..],
     }
     tagged {
-        /// The last turns of its partitions.
+        /// The last period of mirroring of each of its partitions.
         0 => histories: Vec<PartitionHistoryFields> [0..],
     }
 }

@@ -1,4 +1,5 @@
-//! Records of the state topic as bytes and back. Must not apply a record to a state.
+//! Encodes and decodes the core records of the state topic, the compacted Kafka topic in which
+//! truemirror stores the state of its mirrors, topics and partitions. `domain` applies the records.
 //!
 //! As in Kafka's coordinator records, a key is an int16 type and fields in the classic layout. A
 //! value is an int16 version and fields in the flexible layout, whose tags allow later additions.
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn every_record_comes_back() {
+    fn every_state_record_round_trips() {
         for record in samples() {
             let (key, value) = encode(&record).unwrap();
             assert_eq!(decode(Some(&key), value.as_ref()).unwrap(), record);
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_partitions_state_are_these() {
+    fn the_stored_format_of_a_partition_state_is_stable() {
         let record = StateRecord {
             key: StateKey::Partition(key(3)),
             value: Some(StateValue::Partition(PartitionValue {
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_copied_acl_are_these_and_an_unknown_number_is_not_taken() {
+    fn the_stored_format_of_a_copied_acl_is_stable_and_unknown_codes_are_rejected() {
         let record = StateRecord {
             key: StateKey::CopiedAcl {
                 mirror: "m".into(),
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_a_later_version_are_named_and_not_applied() {
+    fn unknown_types_newer_versions_and_missing_keys_have_descriptive_errors() {
         let (key, value) = encode(&samples()[2]).unwrap();
         let mut newer = value.clone().unwrap().to_vec();
         newer[1] = 99;
@@ -298,7 +299,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_a_record_or_an_error(
+        fn arbitrary_bytes_decode_to_a_state_record_or_an_error(
             type_id in -1_i16..8,
             key in prop::collection::vec(any::<u8>(), 0..60),
             value in prop::option::of(prop::collection::vec(any::<u8>(), 0..60)),

@@ -1,4 +1,6 @@
-//! The value of a state record, as bytes and back.
+//! Encodes and decodes the value of a record in the state topic, where truemirror stores its
+//! mirroring state. A value is an int16 version, followed by the fields of its record type. This
+//! file converts between the domain types and the layouts in `fields`.
 
 use std::sync::Arc;
 
@@ -283,7 +285,7 @@ pub fn divergence(topic_id: TopicId, offset: i64) -> Option<Divergence> {
     })
 }
 
-/// The losses of a copy, from their three fields in records and messages.
+/// The possible data loss of a partition, from its three fields in records and messages.
 pub fn doubts(gap_from: i64, gap_end: i64, uncertain_from: i64) -> DataLoss {
     DataLoss {
         gap: (gap_from >= 0 && gap_end > gap_from).then_some((gap_from, gap_end)),

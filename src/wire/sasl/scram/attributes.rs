@@ -1,5 +1,5 @@
-//! The text form of SCRAM messages: attributes, names, nonces (RFC 5802, sections 5.1 and 7). Must
-//! not know keys.
+//! Parses the text of SCRAM messages: comma-separated `name=value` attributes, escaped user names,
+//! and nonces (RFC 5802, sections 5.1 and 7). It does no cryptography.
 
 use std::collections::BTreeSet;
 
@@ -117,7 +117,7 @@ pub(super) fn text<'a>(message: &'static str, bytes: &'a [u8]) -> Result<&'a str
     std::str::from_utf8(bytes).map_err(|_| ScramError::NotUtf8 { message })
 }
 
-/// True for what may stand behind `r=`.
+/// True for a valid value of the attribute `r=`.
 pub(super) fn is_nonce(text: &str) -> bool {
     !text.is_empty()
         && text
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_are_read_over_if_they_are_some() {
+    fn valid_extensions_are_skipped_and_malformed_ones_rejected() {
         let finish = |text: &'static str| {
             let mut attributes = Attributes::new("x", text);
             attributes.take("r", "nonce").unwrap();
@@ -212,14 +212,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_name_comes_back(username in "[^\0]{1,30}") {
+        fn any_username_round_trips_through_escaping(username in "[^\0]{1,30}") {
             let name = escaped(&username).unwrap();
             prop_assert!(!name.contains(','));
             prop_assert_eq!(unescaped(&name), Some(username));
         }
 
         #[test]
-        fn a_name_has_one_form(name in "[a=2C3D,]{0,12}") {
+        fn a_username_has_exactly_one_escaped_form(name in "[a=2C3D,]{0,12}") {
             if let Some(username) = unescaped(&name) {
                 prop_assert_eq!(escaped(&username), Some(name));
             }

@@ -1,5 +1,6 @@
-//! SCRAM, the client's side: three steps, each possible once. Must not draw its nonce, and trusts
-//! nothing that the server says before its signature was checked.
+//! The client side of SCRAM authentication: three steps, each of which can run only once. The
+//! caller supplies the random nonce. Nothing from the server is trusted until its signature has
+//! been verified.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +18,7 @@ const SERVER_FINAL: &str = "server-final";
 /// "No channel binding, no authorization id" (RFC 5802, section 7: `gs2-header`).
 const GS2_HEADER: &str = "n,,";
 
-/// The login of one user at one server: [`first_message`](Self::first_message),
+/// One SCRAM exchange with a server: [`first_message`](Self::first_message),
 /// [`answer`](Self::answer), [`finish`](Self::finish). The server is authenticated only after
 /// `finish` succeeds.
 pub struct ScramClient {
@@ -47,8 +48,8 @@ struct Challenge<'a> {
 }
 
 impl ScramClient {
-    /// Begins a login. Each login needs a new random `nonce` of at least 24 characters of printable
-    /// ASCII without a comma.
+    /// Starts an exchange. Each one needs a new random `nonce` of at least 24 printable ASCII
+    /// characters, without a comma.
     ///
     /// Fails if the nonce has other characters, and if the user name is empty or contains NUL.
     /// Kafka's brokers accept only ASCII user names.
@@ -157,7 +158,8 @@ impl ScramClient {
         })
     }
 
-    /// Checks server-final: that the server knows the credential too. Only then is the login done.
+    /// Checks server-final, which proves that the server knows the credential too. Only then is
+    /// authentication complete.
     ///
     /// Whatever the result, the exchange is over.
     pub fn finish(&mut self, server_final: &[u8]) -> Result<(), ScramError> {
@@ -220,7 +222,7 @@ mod tests {
         ScramClient::new(ScramHash::Sha256, "user", "pencil", "mine").unwrap()
     }
 
-    /// A client that waits for server-final, without the price of getting there.
+    /// A client that waits for server-final, built without the cost of hashing a password.
     fn after_challenge() -> ScramClient {
         let mut client = client();
         client.progress = Progress::Verify {
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_that_cannot_be_encoded_is_refused() {
+    fn an_invalid_username_or_nonce_is_rejected() {
         let new = |username, nonce| {
             ScramClient::new(ScramHash::Sha512, username, "pencil", nonce).unwrap_err()
         };
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_server_first_is_refused_before_anything_is_computed() {
+    fn an_invalid_server_first_message_is_rejected_before_hashing() {
         let nonce = malformed(SERVER_FIRST, "nonce");
         let salt = malformed(SERVER_FIRST, "salt");
         let count = malformed(SERVER_FIRST, "iteration count");
@@ -320,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_first_of_any_size_costs_nothing() {
+    fn an_oversized_or_non_utf8_server_first_message_is_rejected() {
         let mut long = b"r=mine1,s=".to_vec();
         long.resize(10_000_000, b'A');
         let wanted = ScramError::TooLong {
@@ -335,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_signature_finishes() {
+    fn only_the_correct_server_signature_completes_authentication() {
         assert_eq!(after_challenge().finish(good_final().as_bytes()), Ok(()));
         let extended = format!("{},x=1", good_final());
         assert_eq!(after_challenge().finish(extended.as_bytes()), Ok(()));
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_hides_the_client_secrets() {
         for client in [client(), after_challenge()] {
             let shown = format!("{client:?}");
             assert!(
@@ -392,19 +394,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_refused(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn the_client_rejects_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             prop_assert!(client().answer(&bytes).is_err());
             prop_assert!(after_challenge().finish(&bytes).is_err());
         }
 
         #[test]
-        fn any_text_of_the_right_letters_is_refused(text in "[mrsiev=,A1 ]{0,60}") {
+        fn the_client_rejects_random_text_that_resembles_scram_attributes(text in "[mrsiev=,A1 ]{0,60}") {
             prop_assert!(client().answer(text.as_bytes()).is_err());
             prop_assert!(after_challenge().finish(text.as_bytes()).is_err());
         }
 
         #[test]
-        fn a_changed_signature_never_finishes(at in 0_usize..46, byte in any::<u8>()) {
+        fn a_modified_server_signature_is_always_rejected(at in 0_usize..46, byte in any::<u8>()) {
             let mut server_final = good_final().into_bytes();
             prop_assume!(server_final[at] != byte);
             server_final[at] = byte;

@@ -1,6 +1,6 @@
-//! The data that a server stores for a password. It is enough to check a login, but not to log in.
-//! Must not draw its own salts. After RFC 5802, section 3, and RFC 5803 (of whose text form this is
-//! a variant).
+//! The SCRAM credential that a server stores instead of a password. It is enough to verify a
+//! client, but not to authenticate as one. The caller supplies the random salt. Follows RFC 5802,
+//! section 3; the text form is a variant of RFC 5803.
 
 use std::fmt;
 use std::str::FromStr;
@@ -95,8 +95,7 @@ impl ScramCredential {
         username: &str,
         iterations: Iterations,
     ) -> Self {
-        // A label in front keeps the three values apart; none of the labels is the start of
-        // another.
+        // A label as a prefix keeps the three values distinct; no label is the start of another.
         let invented = |label: &str| hash.hmac(secret, format!("{label}\0{username}").as_bytes());
         let mut salt = [0; SALT_BYTES];
         for (to, from) in salt.iter_mut().zip(invented("salt").iter()) {
@@ -294,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_not_shown() {
+    fn debug_output_hides_the_keys() {
         let credential: ScramCredential = SHA_256.parse().unwrap();
         assert_eq!(
             format!("{credential:?}"),
@@ -303,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_input_is_refused() {
+    fn malformed_credential_strings_are_rejected() {
         let change = |from: &str, to: &str| {
             assert!(SHA_256.contains(from), "{from}");
             SHA_256.replacen(from, to, 1)
@@ -341,7 +340,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "(SCRAM-SHA-256)?[$:]?(4096)?[$:]?.{0,60}") {
+        fn random_text_is_not_a_valid_credential(text in "(SCRAM-SHA-256)?[$:]?(4096)?[$:]?.{0,60}") {
             prop_assert!(text.parse::<ScramCredential>().is_err());
         }
 

@@ -1,5 +1,6 @@
-//! Tests of whole exchanges: vectors, client against server, and somebody between them. Must not
-//! test what one side does with a malformed message (that is beside the code).
+//! Tests of complete SCRAM exchanges between our client and our server: test vectors, and an
+//! attacker who modifies messages in transit. Tests of how one side handles a malformed message are
+//! in that side's file.
 
 #![cfg(test)]
 
@@ -23,7 +24,8 @@ fn credential(hash: ScramHash, password: &str) -> ScramCredential {
 /// The messages of both sides, in order.
 type Messages = [Vec<u8>; 4];
 
-/// A whole login, in which `meddle` may change each message (by its number) on its way.
+/// Runs a complete exchange. `meddle` gets each message with its index, and may modify it in
+/// transit.
 fn login(
     credential: &ScramCredential,
     username: &str,
@@ -62,7 +64,7 @@ fn check_vector(hash: ScramHash, proof: &str, signature: &str) {
 }
 
 #[test]
-fn the_example_of_rfc_7677_is_spoken_by_both_sides() {
+fn client_and_server_reproduce_the_example_of_rfc_7677() {
     check_vector(
         ScramHash::Sha256,
         "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
@@ -82,7 +84,7 @@ fn sha_512_matches_another_implementation() {
 }
 
 #[test]
-fn odd_names_and_passwords_log_in() {
+fn unusual_usernames_and_passwords_can_authenticate() {
     for hash in HASHES {
         for odd in [
             ",",
@@ -102,7 +104,7 @@ fn odd_names_and_passwords_log_in() {
 }
 
 #[test]
-fn a_wrong_password_and_an_unknown_user_are_refused_alike() {
+fn a_wrong_password_and_an_unknown_user_are_indistinguishable() {
     let iterations = Iterations::new(4096).unwrap();
     for hash in HASHES {
         let ghost = ScramCredential::unknown_user(hash, b"secret", "ghost", iterations);
@@ -120,7 +122,7 @@ fn a_wrong_password_and_an_unknown_user_are_refused_alike() {
 }
 
 #[test]
-fn a_server_that_does_not_know_the_password_is_found_out() {
+fn the_client_detects_a_server_that_does_not_know_the_password() {
     let credential = credential(ScramHash::Sha256, "pencil");
     let error = login(&credential, "user", "pencil", |number, message| {
         if number == 3 {
@@ -131,7 +133,7 @@ fn a_server_that_does_not_know_the_password_is_found_out() {
 }
 
 #[test]
-fn an_old_client_final_does_not_log_in_again() {
+fn a_replayed_client_final_message_is_rejected() {
     let credential = credential(ScramHash::Sha256, "pencil");
     let (old, _) = login(&credential, "user", "pencil", |_, _| {}).unwrap();
     let (mut server, _) = ScramServer::start(ScramHash::Sha256, &old[0]).unwrap();
@@ -142,7 +144,7 @@ fn an_old_client_final_does_not_log_in_again() {
 }
 
 #[test]
-fn errors_have_nothing_secret_in_them() {
+fn scram_errors_contain_no_secrets() {
     let credential = credential(ScramHash::Sha256, "pencil");
     for number in 0..4 {
         for change in [b"=".as_slice(), b",r=1", b"\xff", b"x"] {
@@ -167,7 +169,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_login_that_was_meddled_with_fails(
+    fn authentication_fails_if_any_message_is_modified(
         number in 0_usize..4,
         at in any::<prop::sample::Index>(),
         byte in prop_oneof![any::<u8>(), 0x20_u8..0x7f],
@@ -191,7 +193,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_client_final_never_logs_in(changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
+    fn a_modified_client_final_message_is_always_rejected(changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
         let credential: ScramCredential = PENCIL.parse().unwrap();
         let (mut server, _) =
             ScramServer::start(ScramHash::Sha256, format!("n,,n=user,r={CLIENT_NONCE}").as_bytes()).unwrap();

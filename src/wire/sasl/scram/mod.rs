@@ -1,7 +1,7 @@
-//! SCRAM: both sides prove that they know a password, and neither sends it. This module has the
-//! parts that client and server share: hash, keys, bounds, errors. Must not know the order of
-//! messages (that is `client.rs` and `server.rs`). After RFC 5802, RFC 7677, and Kafka's
-//! `ScramFormatter`, `ScramMessages` and `ScramMechanism`.
+//! SCRAM authentication: both sides prove that they know a password, and neither sends it. This
+//! module has what client and server share: hashes, keys, limits and errors. The exchange itself is
+//! in `client.rs` and `server.rs`. Follows RFC 5802, RFC 7677, and Kafka's `ScramFormatter`,
+//! `ScramMessages` and `ScramMechanism`.
 //!
 //! ```text
 //! client-first   n,,n=<user>,r=<client nonce>
@@ -10,9 +10,8 @@
 //! server-final   v=<signature>              or e=<error>
 //! ```
 //!
-//! Names and passwords are taken as they are: like Kafka, this does not normalize them (the RFC's
-//! SASLprep). There is no channel binding, and Kafka's extension for delegation tokens is not
-//! spoken.
+//! Names and passwords are used as they are: like Kafka, this does not normalize them (the RFC's
+//! SASLprep). Channel binding and Kafka's extension for delegation tokens are not supported.
 
 mod attributes;
 mod client;
@@ -87,8 +86,8 @@ impl ScramHash {
     }
 }
 
-/// How often a password is hashed. Counts outside of the bounds are refused, from a peer as in a
-/// configuration.
+/// How many times a password is hashed. A count outside the bounds is rejected, whether it comes
+/// from a peer or from a configuration.
 ///
 /// The lower bound is Kafka's. Kafka does not create credentials with more than 16,384; the upper
 /// bound here is four times that, which leaves room for other brokers. The server chooses the count
@@ -160,7 +159,7 @@ pub enum ScramError {
         /// Which message.
         message: &'static str,
     },
-    /// A message with an attribute missing, at a wrong place, repeated, or of a wrong form.
+    /// A message with an attribute that is missing, misplaced, repeated or malformed.
     #[error("the {message} message has no valid {field} where it should be")]
     Malformed {
         /// Which message.
@@ -197,7 +196,7 @@ pub enum ScramError {
         /// The client's.
         exchange: Mechanism,
     },
-    /// The server says that the login failed.
+    /// The server reports that authentication failed.
     #[error("the server rejected the credentials: {reason}")]
     Refused {
         /// The start of the server's error text, in printable characters.
@@ -254,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn iterations_have_bounds_and_one_form() {
+    fn iteration_counts_must_be_in_range_and_in_canonical_form() {
         let read = |text| Iterations::from_text(text).map(|read| read.map(Iterations::count));
         let refused = |count| Some(Err(IterationsError { count }));
         for (text, wanted) in [
@@ -279,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_the_same_only_as_a_whole() {
+    fn keys_are_equal_only_if_all_bytes_and_the_length_match() {
         for hash in [ScramHash::Sha256, ScramHash::Sha512] {
             assert!(hash.are_keys_equal(b"key", b"key"));
             for other in [&b"kez"[..], b"ke", b"key\0", b""] {

@@ -1,6 +1,7 @@
-//! SCRAM, the server's side: reads the user name, sends a challenge and verifies the proof. Must
-//! not look credentials up, and must not tell an unknown user from a wrong password: for an unknown
-//! user, the caller gives [`ScramCredential::unknown_user`].
+//! The server side of SCRAM authentication: reads the user name, sends a challenge and verifies the
+//! proof. The caller looks up the credential. For an unknown user it passes
+//! [`ScramCredential::unknown_user`], so that a client cannot tell an unknown user from a wrong
+//! password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +14,7 @@ const CLIENT_FIRST: &str = "client-first";
 const SERVER_FIRST: &str = "server-first";
 const CLIENT_FINAL: &str = "client-final";
 
-/// The login of one client: [`start`](Self::start), [`challenge`](Self::challenge),
+/// One SCRAM exchange with a client: [`start`](Self::start), [`challenge`](Self::challenge),
 /// [`verify`](Self::verify).
 pub struct ScramServer {
     hash: ScramHash,
@@ -83,8 +84,8 @@ impl ScramServer {
         Ok((server, username))
     }
 
-    /// The server-first message. Each login needs a new random `server_nonce` of at least 24
-    /// characters of printable ASCII without a comma.
+    /// The server-first message. Each exchange needs a new random `server_nonce` of at least 24
+    /// printable ASCII characters, without a comma.
     ///
     /// Fails if the nonce has other characters, if the credential is for another hash, and if there
     /// was a challenge already.
@@ -137,7 +138,7 @@ impl ScramServer {
         };
 
         let message = text(CLIENT_FINAL, client_final)?;
-        // The proof is the last attribute, and covers all that stands in front of it.
+        // The proof is the last attribute, and covers everything before it.
         let (without_proof, proof) = message.rsplit_once(",p=").unwrap_or((message, ""));
 
         let mut attributes = Attributes::new(CLIENT_FINAL, without_proof);
@@ -154,7 +155,7 @@ impl ScramServer {
                 field: "proof",
             })?;
 
-        // The client repeats its header under the proof, which reveals a change on the way.
+        // The client repeats its header under the proof, which reveals any change in transit.
         if *binding != self.gs2_header.as_bytes() {
             return Err(ScramError::ChannelBinding);
         }
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_client_first_is_refused() {
+    fn an_invalid_client_first_message_is_rejected() {
         let header = malformed(CLIENT_FIRST, "header");
         let name = malformed(CLIENT_FIRST, "user name");
         let nonce = malformed(CLIENT_FIRST, "nonce");
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_challenge_is_given_once_and_from_the_right_credential() {
+    fn a_challenge_is_sent_only_once_and_needs_a_credential_of_the_same_hash() {
         let (mut server, _) = ScramServer::start(HASH, b"n,,n=user,r=theirs").unwrap();
         let other = credential(ScramHash::Sha512);
         let error = server.challenge(&other, "ours").unwrap_err();
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_client_final_is_refused() {
+    fn an_invalid_client_final_message_is_rejected() {
         let proof = STANDARD.encode([0; 32]);
         let binding = malformed(CLIENT_FINAL, "channel binding");
         let nonce = malformed(CLIENT_FINAL, "nonce");
@@ -343,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_hides_the_server_secrets() {
         let shown = format!("{:?}", challenged());
         assert_eq!(
             shown,
@@ -353,13 +354,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn the_server_rejects_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             prop_assert!(ScramServer::start(HASH, &bytes).is_err());
             prop_assert!(challenged().verify(&bytes).is_err());
         }
 
         #[test]
-        fn any_text_of_the_right_letters_is_read_or_refused(text in "(n,,)?[anmrcp=,2CD3]{0,40}") {
+        fn random_text_that_resembles_scram_attributes_never_authenticates(text in "(n,,)?[anmrcp=,2CD3]{0,40}") {
             if let Ok((_, username)) = ScramServer::start(HASH, text.as_bytes()) {
                 prop_assert!(!username.is_empty());
             }
