@@ -1,5 +1,6 @@
-//! Runs a command that calls a running truemirror: finds the process and the mirror, and hands both
-//! to the command. Must not do the work of a command.
+//! Dispatches the commands that talk to a running truemirror process, such as `pause`, `switch` and
+//! `failover`. It finds the process and the mirror that the command applies to, and passes both to
+//! the command's implementation in `operate`.
 
 use truemirror_host::boxed;
 
@@ -9,8 +10,8 @@ use crate::operate::target::{Choice, find_target};
 use crate::operate::{self, OperateError, StopArgs, SwitchArgs};
 use crate::{Command, exit};
 
-/// Returns the exit code. A command that calls no process is a wrong usage. The log of the
-/// process gets the `name` with which the command was typed.
+/// Runs the command and returns its exit code. A command that does not talk to a process is a usage
+/// error. `name` is the command name as the operator typed it, for the log of the process.
 #[boxed(?Send)]
 pub async fn call(command: Command, name: &str) -> Result<u8, OperateError> {
     let mut reporter = Reporter::new(name, is_dry_run(&command));
@@ -19,7 +20,7 @@ pub async fn call(command: Command, name: &str) -> Result<u8, OperateError> {
     ending
 }
 
-/// The exit code of a command that has ended with this error.
+/// The exit code for a command that failed with this error.
 pub fn exit_code_of(error: &OperateError) -> u8 {
     if error.is_usage() {
         exit::USAGE

@@ -1,4 +1,5 @@
-//! All commands, with their help. Must not run a command: `program` does.
+//! Defines the command line of `truemirror`: all subcommands and their help texts. It only parses;
+//! `program` runs the commands.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
-/// The time limit of `failover --wait` without `--timeout`. It covers the waits for new
-/// partitions, for the last records and for the last commits of a source that has answered.
+/// The time limit of `failover --wait` without `--timeout`. It is long enough to wait for new
+/// partitions, the last records and the last consumer offsets of a source that has responded.
 const DEFAULT_STOP_WAIT: Duration = Duration::from_secs(240);
 
 /// The command line.
@@ -51,14 +52,15 @@ pub struct CommandLine {
 }
 
 impl CommandLine {
-    /// Fails if the line is wrong, or requests the help or the version.
+    /// Parses the arguments. Fails if they are invalid, or if they ask for the help or the version.
     pub fn read<T: Into<OsString> + Clone>(
         line: impl IntoIterator<Item = T>,
     ) -> Result<Self, clap::Error> {
         let matches = with_groups(Self::command()).try_get_matches_from(line)?;
         let mut read = Self::from_arg_matches(&matches)?;
 
-        // A process that cannot serve a stop must not keep the operator as long as a source may.
+        // Only the wait for the failover gets the longer default. A process that cannot serve the
+        // request must still time out quickly.
         if let Command::Failover(args) | Command::Stop(args) = &mut read.command
             && let Some((_, of_stop)) = matches.subcommand()
             && of_stop.value_source("timeout") == Some(ValueSource::DefaultValue)
@@ -338,7 +340,7 @@ const GROUPS: [(&str, &str); 4] = [
     ),
 ];
 
-/// Lists the commands by groups, for which clap has no headings.
+/// Lists the commands under headings in the help, which clap cannot do for subcommands.
 fn with_groups(program: clap::Command) -> clap::Command {
     let mut list = String::new();
     for (heading, names) in GROUPS {
@@ -378,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_needs_topics_or_all_of_them_and_not_both() {
+    fn pause_and_stop_need_either_topics_or_all_and_reject_invalid_flags() {
         for (line, fine) in [
             ("truemirror pause --mirror m --topics a,b", true),
             ("truemirror pause -m m --all", true),
@@ -429,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn help_does_not_offer_what_the_server_refuses() {
+    fn start_help_hides_the_exclude_flag_that_the_server_rejects() {
         let mut program = CommandLine::command();
         let start = program.find_subcommand_mut("start").unwrap();
         let help = start.render_long_help().to_string();
@@ -440,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn failover_has_its_own_help_and_the_long_wait_of_stop() {
+    fn failover_has_its_own_help_and_all_its_aliases_have_the_long_default_wait() {
         let help = CommandLine::read(["truemirror", "failover", "--help"]).unwrap_err();
         assert!(
             help.to_string().contains("Usage: truemirror failover"),

@@ -1,4 +1,5 @@
-//! The examples at the end of the help of each command. Must not describe an argument.
+//! The examples and exit codes at the end of each command's `--help`. The descriptions of the
+//! arguments are doc comments on their clap structs.
 
 pub const AFTER_HELP: &str = "\
 Examples:

@@ -1,5 +1,5 @@
-//! The command line, and the commands that need no crate of their own. Must not hold logic that the
-//! daemon needs.
+//! The command line of `truemirror`: argument parsing, logging, exit codes, and the commands that
+//! are too small for a crate of their own. Logic that the daemon needs belongs in other crates.
 
 pub mod call;
 mod command_line;

@@ -1,5 +1,7 @@
-//! `truemirror move-states`: copies the records of the state topic into a new topic, partition by
-//! partition. Must not change the old topic, nor decode a record.
+//! `truemirror move-states`: copies the state topic, in which truemirror stores the state of its
+//! mirrors, to a topic with a new name. Operators need this if their brokers reserve the old name.
+//! Records are copied partition by partition without being decoded, and the old topic is left
+//! unchanged.
 
 use std::error::Error;
 use std::ops::Range;
@@ -91,7 +93,8 @@ fn destination_cluster(config: &Config) -> Result<Cluster> {
     Ok(Cluster::new(options)?)
 }
 
-/// The number of partitions of the old topic. Fails if it is missing, or the new name is not free.
+/// Returns the partition count of the old topic. Fails if that topic is missing, or if the new name
+/// is taken.
 fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
     let old = metadata.topics.get(from);
     let Some(old) = old.filter(|topic| topic.error.is_none()) else {
@@ -113,7 +116,8 @@ fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
     Ok(old.partitions.len())
 }
 
-/// A process that was killed stays a member until its session ends.
+/// Waits until the truemirror processes have left their group. A process that was killed remains a
+/// member until its session times out.
 async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> {
     let group = &config.group.id;
     let deadline = Instant::now() + config.group.session_timeout + 4 * POLL_PAUSE;
@@ -185,7 +189,7 @@ async fn copy_partition(
     let mut copied = 0_i64;
 
     while let Some(mut batch) = reader.next().await? {
-        // Brokers can refuse old times, and accept a record without a time.
+        // Brokers may reject old timestamps, but accept a record without one.
         for record in &mut batch.records {
             record.timestamp = -1;
         }
@@ -201,8 +205,8 @@ async fn copy_partition(
     Ok(copied)
 }
 
-/// Appends `records` at `offsets`. The end of the log tells whether an append with an unknown
-/// outcome has arrived, so no record is written twice.
+/// Appends `records` at `offsets`. After an append with an unknown outcome, the log end offset
+/// shows whether it succeeded, so no record is written twice.
 async fn append_once(
     appender: &mut LogAppender,
     records: &[Record],

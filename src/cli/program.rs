@@ -1,5 +1,5 @@
-//! Runs a command line: loads the configuration, calls the command and chooses the exit code. Must
-//! not do the work of a command.
+//! The entry point of the `truemirror` program: parses the command line, loads the configuration,
+//! calls the command's implementation, and turns the result into an exit code.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -35,18 +35,18 @@ use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 use crate::{CheckArgs, Command, CommandLine, MoveStatesArgs, PlanArgs, exit};
 
-/// Runs the daemon with the configuration of a file, until a signal ends it. It is an argument, so
-/// this crate builds beside the daemon's.
+/// Runs the daemon with a configuration and its path, until a signal stops it. It is passed in as a
+/// function, so that this crate and the daemon's crate can compile in parallel.
 pub type Daemon = fn(Config, PathBuf) -> LocalBoxFuture<'static, Result<(), DaemonError>>;
 
-/// Why the daemon did not start, or did not end in order.
+/// Why the daemon failed to start or to shut down cleanly.
 #[derive(Debug)]
 pub struct DaemonError {
     pub message: String,
     pub is_bad_config: bool,
 }
 
-/// A command has ended with an error, and has printed it.
+/// A command has failed, and has already printed its error.
 struct Reported {
     exit_code: u8,
 }
@@ -79,8 +79,8 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
     let (config, runtime) = prepare(args, site, None)?;
     require_site(&config).map_err(|reason| fail(exit::USAGE, reason))?;
 
-    // The first reading had no log yet. This one logs the keys of properties files that have no
-    // effect.
+    // Logging was not set up when the file was first loaded. Loading it again logs the settings in
+    // properties files that have no effect.
     if args.config.is_file() {
         Config::load(&args.config, site).ok();
     }
@@ -98,7 +98,7 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
     Ok(exit::DONE)
 }
 
-/// A process does not guess its site, because the wrong one would run the other direction.
+/// A process never guesses its site, because the wrong site would mirror in the opposite direction.
 fn require_site(config: &Config) -> Result<(), String> {
     if config.other_site.is_some()
         && config.site.is_none()
@@ -153,9 +153,10 @@ fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
     Ok(exit::of_success(!findings.report.failed()))
 }
 
-/// With a site, it reads no file of the other site.
+/// `check --offline`. If a site is given, the other site's files are not read.
 fn check_offline(config: Config, args: &CheckArgs) -> Result<u8, Reported> {
-    // systemd sets this variable for the reload of a service, which cannot run without its site.
+    // systemd sets this variable when it reloads a service, and a service cannot run without its
+    // site.
     if std::env::var_os("MAINPID").is_some() {
         require_site(&config).map_err(bad_config)?;
     }
@@ -200,7 +201,7 @@ fn print_grants(sites: &Sites, flags: &GrantFlags, runtime: &Runtime) -> Result<
         writeln!(io::stderr(), "{note}").ok();
     }
 
-    // An incomplete script must not look like a good one.
+    // Fail if the write fails: an incomplete script must not look like a complete one.
     let written = writeln!(io::stdout(), "{}", grants.script);
     written.map_err(|error| failed(format_args!("cannot write the commands: {error}")))?;
     Ok(exit::DONE)
@@ -232,7 +233,7 @@ fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported
     let (config, runtime) = prepare(&args.config, site, Some(ERRORS_AND_REPORT))?;
     let moved = runtime.block_on(crate::move_states::run(&config, &args.to));
 
-    // All processes of the site have ended for the move.
+    // All processes at the site are stopped for the move, so the command logs itself.
     let report = CommandReport {
         name: "move-states",
         mirror: None,
@@ -331,7 +332,7 @@ fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<u8, Reported> {
         ReverseError::Mirror(_) => fail(exit::USAGE, reason),
     })?;
 
-    // An incomplete file must not look like a good one.
+    // Fail if the write fails: an incomplete file must not look like a complete one.
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(|error| failed(format_args!("cannot write the configuration: {error}")))?;
     Ok(exit::DONE)
@@ -365,7 +366,7 @@ fn operate(command: Command) -> Result<u8, Reported> {
     ending.map_err(|error| fail(exit_code_of(&error), error))
 }
 
-/// The name of the command in this line. The real parser replaces an alias by its command.
+/// The command name as it was typed. The real parser replaces an alias with its command.
 fn typed_name(line: impl Iterator<Item = OsString>) -> Option<String> {
     let parser = clap::Command::new("truemirror")
         .arg(Arg::new("site").long("site"))
@@ -374,7 +375,8 @@ fn typed_name(line: impl Iterator<Item = OsString>) -> Option<String> {
     matches.subcommand_name().map(str::to_owned)
 }
 
-/// The filter of the log for a command that reports itself. Scripts can read both streams as JSON.
+/// The log filter for a command that may log its own report. With `--json` the report is filtered
+/// out, since scripts may parse both streams as JSON.
 const fn reporting_level(prints_json: bool) -> &'static str {
     if prints_json {
         "error"
@@ -426,7 +428,7 @@ fn runtime() -> Result<Runtime, Reported> {
     runtime.map_err(|error| failed(format_args!("cannot start the runtime: {error}")))
 }
 
-/// Prints a result. If standard output is closed, the exit code still has it.
+/// Prints a result. If standard output is closed, the exit code still reports it.
 fn print(text: &str) {
     writeln!(io::stdout(), "{text}").ok();
 }

@@ -1,5 +1,5 @@
-//! Shows the progress of a long command on standard error: a bar at a terminal, and else lines.
-//! Must not measure it.
+//! Shows the progress of a long-running command on standard error: a progress bar in a terminal,
+//! and periodic lines otherwise. The caller supplies the figures.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -17,13 +17,13 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct ProgressText {
     pub(crate) done: u64,
     pub(crate) total: u64,
-    /// The text behind the bar.
+    /// The text after the bar.
     pub(crate) beside_bar: String,
-    /// The text without a terminal.
+    /// The line to print if there is no terminal.
     pub(crate) line: String,
 }
 
-/// Runs `work`, and shows what `look` says meanwhile. `title` stands in front of the bar.
+/// Runs `work`, and meanwhile shows the progress that `look` returns. `title` precedes the bar.
 pub(crate) async fn with_progress<T>(
     title: &str,
     look: impl Fn() -> ProgressText,
@@ -57,7 +57,7 @@ pub(crate) async fn with_progress<T>(
                     bar.set_position(text.done);
                     bar.set_message(text.beside_bar);
                 } else {
-                    // Go on if standard error is closed.
+                    // Continue if standard error is closed.
                     writeln!(io::stderr(), "{}", text.line).ok();
                 }
             }

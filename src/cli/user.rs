@@ -1,5 +1,6 @@
-//! `truemirror user`: creates an entry for the users file of a listener. Must not read or write
-//! that file, nor show a password.
+//! `truemirror user`: prints an entry for the users file, which lists who may connect to
+//! truemirror's listener and with which roles. The entry has a SCRAM hash, never the password. The
+//! command does not read or write the users file itself.
 
 use std::io::{self, Write};
 
@@ -44,10 +45,10 @@ pub enum UserError {
     /// The repeated password is different.
     #[error("the passwords do not match")]
     Differ,
-    /// A listener would refuse the password.
+    /// The password is not one that a listener would accept.
     #[error("{0}")]
     Password(#[from] CredentialError),
-    /// Standard output does not take the entry.
+    /// Writing to standard output failed.
     #[error("cannot write the entry: {0}")]
     Write(#[source] io::Error),
 }
@@ -82,7 +83,7 @@ fn new_credential() -> Result<ScramCredential, UserError> {
     Ok(credential)
 }
 
-/// The table of one user.
+/// The TOML table of one user.
 fn entry(name: &str, roles: &[Role], credential: Option<&ScramCredential>) -> Zeroizing<String> {
     let roles: Vec<String> = Role::ALL
         .into_iter()
@@ -111,7 +112,7 @@ fn read_password() -> Result<Zeroizing<String>, UserError> {
     let _echo_guard = input.hide()?;
     write_prompt("Password: ")?;
     let password = read_line()?;
-    // Refuse an empty password before the operator repeats it.
+    // Reject an empty password before the operator has to repeat it.
     if password.is_empty() {
         return Err(CredentialError::Password.into());
     }

@@ -1,5 +1,6 @@
-//! The canary topic of a drill on both clusters: creates, writes, reads and deletes it. Must not
-//! know the mirror.
+//! The canary of `truemirror drill`: a temporary topic and a consumer group of the same name, with
+//! which the drill tests a failover. This file creates, writes, reads and deletes them on both
+//! clusters, like an ordinary Kafka client. It knows nothing about the mirroring in between.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,7 +26,7 @@ use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
-/// The owner name in producer ids of the drill.
+/// The name from which the drill's producer IDs are derived.
 const OWNER: &str = "\u{0}drill";
 
 /// How long a cluster may take for one change.
@@ -53,9 +54,9 @@ pub(super) struct Canary {
     pub(super) name: Arc<str>,
     /// The state topic of the drill's own truemirror.
     pub(super) state_topic: Arc<str>,
-    /// The real mirror has `read_only = "acl"`.
+    /// Whether the real mirror has `read_only = "acl"`.
     pub(super) denies_writes: bool,
-    /// The real mirror copies the offsets of groups.
+    /// Whether the real mirror syncs consumer offsets.
     pub(super) copies_groups: bool,
     pub(super) request_timeout: Duration,
     pub(super) wall_clock_ms: fn() -> i64,
@@ -95,7 +96,7 @@ impl Canary {
         Ok(rules.contains(&rule))
     }
 
-    /// True if there was a topic of this name.
+    /// Deletes a topic and waits until it is gone. Returns whether it existed.
     async fn delete(&self, cluster: &Cluster, topic: &Arc<str>) -> Result<bool, StepError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         let mut was_there = false;
@@ -124,7 +125,7 @@ impl Canary {
             name: Arc::clone(&self.name),
             partitions: 1,
             replication_factor: -1,
-            // The writer takes a log append time in a response for a repeated batch.
+            // The writer would mistake a log append time in a response for a duplicate batch.
             configs: vec![("message.timestamp.type".into(), "CreateTime".into())],
         };
         let connection = self.source.controller().await?;
@@ -257,7 +258,7 @@ impl Canary {
 pub(super) struct Writer(LogAppender);
 
 impl Writer {
-    /// Appends `count` records. Each has its own offset as its value. Returns the next offset when
+    /// Appends `count` records, each with its own offset as its value. Returns the next offset once
     /// all in-sync replicas have them.
     pub(super) async fn write(&mut self, count: i64) -> Result<i64, StepError> {
         let written = timeout(CHANGE_TIMEOUT, self.try_to_write(count)).await;

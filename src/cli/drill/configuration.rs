@@ -1,5 +1,6 @@
-//! The configuration of the truemirror that a drill runs. Must not select another topic or group
-//! than the canary.
+//! Derives the configuration for the temporary truemirror instance that `truemirror drill` runs. It
+//! keeps the settings of the real mirror, but selects only the drill's temporary topic and consumer
+//! group (the canary), so that the drill cannot affect any others.
 
 use toml::{Table, Value};
 use truemirror_config::{Config, NamePatterns};
@@ -26,7 +27,7 @@ pub(super) fn drill_config_text(
 
     set(&mut tables, "state", "topic", format!("{name}.state"));
     set(&mut tables, "state", "partitions", 1);
-    // Not the name of the canary group, whose offsets are copied.
+    // This must differ from the canary group, whose offsets are synced.
     set(&mut tables, "group", "id", format!("{name}.members"));
     set(&mut tables, "listener", "bind", listener.to_string());
     set(&mut tables, "http", "bind", "127.0.0.1:0");
@@ -35,7 +36,7 @@ pub(super) fn drill_config_text(
     written(&tables, &mirror, &Marks::default())
 }
 
-/// The table of the real mirror, changed to copy only the topic and the group with this name.
+/// The real mirror's TOML table, changed to mirror only the topic and the group called `name`.
 fn canary_mirror(mut mirror: Table, name: &str) -> Table {
     mirror.retain(|key, _| !["acls", "quotas"].contains(&key));
     mirror.insert("name".to_owned(), name.into());
@@ -59,7 +60,8 @@ fn set(parent: &mut Table, table: &str, key: &str, value: impl Into<Value>) {
     }
 }
 
-/// The canary is copied from its first record, and belongs to no pair.
+/// Resets the settings that apply only to the real topics. The canary is mirrored from its first
+/// record, and in one direction only.
 pub(super) fn reset_keys_of_real_topics(config: &mut Config) {
     config.destination.name = None;
     config.other_site = None;
@@ -84,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drill_has_the_settings_of_the_mirror_and_none_of_its_topics() {
+    fn a_drill_uses_the_settings_of_the_mirror_but_none_of_its_topics() {
         let tables = toml::from_str(
             r#"
             [destination]

@@ -1,6 +1,6 @@
-//! `truemirror drill`: proves a failover with a topic of its own, and measures it. Runs a whole
-//! truemirror for that topic alone, beside the processes of the real mirrors. Must not touch any
-//! other topic or group.
+//! `truemirror drill`: tests and times a failover with a temporary topic, the canary. The command
+//! runs a complete truemirror instance for that topic alone, alongside the processes of the real
+//! mirrors. It never touches other topics or consumer groups.
 
 mod canary;
 mod configuration;
@@ -47,19 +47,20 @@ pub enum DrillError {
     /// The configuration has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// The command line does not name exactly one mirror of the file.
+    /// The command line does not select exactly one mirror of the configuration file.
     #[error(transparent)]
     Mirror(#[from] NotOneMirror),
-    /// An address of a cluster is wrong.
+    /// The address of a cluster is invalid.
     #[error("{0}")]
     Address(String),
-    /// The drill finds no free port.
+    /// No free port is available for the drill's listener.
     #[error("cannot prepare the drill: {0}")]
     Prepare(#[from] io::Error),
 }
 
-/// Does one drill. `run` runs a truemirror with this configuration until its future is dropped. Its
-/// path is empty: a drill writes no file, so that it works on a read-only file system.
+/// Runs one drill. `run` must run truemirror with the given configuration until its future is
+/// dropped. The path passed to it is empty: a drill writes no files, so that it works on a
+/// read-only file system.
 ///
 /// # Errors
 /// See [`DrillError`]. A failed step is part of the report.
@@ -116,7 +117,7 @@ where
     Ok(report)
 }
 
-/// A free port of this host. While the socket lives, the system assigns the port to no other
+/// Reserves a free local port. While the socket is open, the system assigns the port to no other
 /// socket. The socket does not listen, so a listener can still bind the port by its number.
 fn reserve_port() -> io::Result<(Address, TcpSocket)> {
     let socket = TcpSocket::new_v4()?;

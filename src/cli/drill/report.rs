@@ -1,4 +1,6 @@
-//! The report of a drill, as a table or JSON. Must not measure.
+//! The report of `truemirror drill`, which tests a failover with a temporary topic: the result of
+//! each step, and the measured recovery point (RPO) and recovery time (RTO). This file only formats
+//! the report, as a table or JSON; `steps` takes the measurements.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,7 +24,7 @@ pub struct Loss {
 struct DrillStep {
     name: &'static str,
     seconds: f64,
-    /// Details of a good step; can be empty.
+    /// Details of a successful step; may be empty.
     result: String,
     /// Why the step failed.
     error: Option<String>,
@@ -33,10 +35,11 @@ struct DrillStep {
 pub struct DrillReport {
     mirror: String,
     steps: Vec<DrillStep>,
-    /// The largest loss while the source was written to; absent if the drill failed before.
+    /// The largest potential loss while producing to the source. `None` if the drill failed
+    /// earlier.
     pub rpo: Option<Loss>,
-    /// Seconds from the stop command until the copy took a write; absent if the drill failed
-    /// before.
+    /// Seconds from the stop command until the destination accepted a write. `None` if the drill
+    /// failed earlier.
     pub rto_seconds: Option<f64>,
 }
 

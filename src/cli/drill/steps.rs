@@ -1,5 +1,6 @@
-//! The steps of a drill, in their order. Each step has a time limit and a row in the report. Must
-//! not touch another topic than the canary.
+//! The steps of `truemirror drill`, in order: fill a temporary topic (the canary) on the source,
+//! mirror it, stop mirroring, then produce to and consume from its copy on the destination. Each
+//! step has a time limit and a row in the report. No step touches any other topic.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,16 +35,16 @@ const FIRST_RECORDS: i64 = 1_000;
 /// The offset that the group commits among the first records.
 const GROUP_OFFSET: i64 = 500;
 
-/// The size of each later write, to the source and to the copy.
+/// The number of records in each later write, to either cluster.
 const RECORDS_PER_WRITE: i64 = 10;
 
-/// How long the source is written to while the mirror runs.
+/// How long the drill produces to the source while the mirror runs.
 const LOAD_DURATION: Duration = Duration::from_secs(3);
 
 /// The value that later steps need, and the text for the column RESULT.
 type StepResult<T> = Result<(T, String), StepError>;
 
-/// Deletes what an interrupted drill has left, and makes the canary topic.
+/// Deletes any leftovers of an interrupted drill, then creates and fills the canary topic.
 pub(super) async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result<(), StepError> {
     let name = "delete topics of an interrupted drill";
     step(report, name, delete_topics(canary)).await?;
@@ -94,7 +95,7 @@ pub(super) async fn clean_up(canary: &Canary, report: &mut DrillReport) {
     step(report, name, delete_topics(canary)).await.ok();
 }
 
-/// Does one step, and adds it to the report.
+/// Runs one step and adds it to the report.
 async fn step<T>(
     report: &mut DrillReport,
     name: &'static str,
@@ -164,7 +165,7 @@ async fn wait_until_group_is_copied(canary: &Canary) -> StepResult<()> {
     Ok(((), String::new()))
 }
 
-/// Ends when the copy has all records up to `source_end` and is writable.
+/// Stops mirroring, and waits until the copy has all records up to `source_end` and is writable.
 async fn stop_mirror(connection: &Connection, canary: &Canary, source_end: i64) -> StepResult<()> {
     let request = StopMirrorTopicsRequest {
         mirror_name: Arc::clone(&canary.name),
@@ -180,21 +181,21 @@ async fn stop_mirror(connection: &Connection, canary: &Canary, source_end: i64) 
     }
 
     wait_for_state(connection, canary, PartitionState::Stopped, source_end).await?;
-    // The drill is a super user, so its own write would not show the ACL.
+    // The drill runs as a superuser, so its own write would succeed even with the ACL in place.
     while canary.denies_writes && canary.is_denied().await? {
         sleep(POLL_INTERVAL).await;
     }
     Ok(((), String::new()))
 }
 
-/// Returns the new end of the copy.
+/// Produces to the destination, and returns the new end offset.
 async fn write_to_copy(canary: &Canary) -> StepResult<i64> {
     let mut writer = canary.writer(&canary.destination).await?;
     let end = writer.write(RECORDS_PER_WRITE).await?;
     Ok((end, format!("{RECORDS_PER_WRITE} records")))
 }
 
-/// Reads the copy from the copied offset of the group. Each record must have its own offset as its
+/// Consumes the copy from the group's synced offset. Each record must have its own offset as its
 /// value, and none may be missing.
 async fn read_with_group(canary: &Canary, source_end: i64, copy_end: i64) -> StepResult<()> {
     let from = if canary.copies_groups {
@@ -230,7 +231,7 @@ async fn read_with_group(canary: &Canary, source_end: i64, copy_end: i64) -> Ste
     Ok(((), format!("{count} records, starting at offset {from}")))
 }
 
-/// Waits until the partition has this state and the copy this many records.
+/// Waits until the partition is in `state` and the copy has at least `records` records.
 async fn wait_for_state(
     connection: &Connection,
     canary: &Canary,
@@ -280,8 +281,8 @@ async fn wait_until_denied(connection: &Connection, canary: &Canary) -> StepResu
     Ok(((), String::new()))
 }
 
-/// Writes to the source, and compares both ends after each write. Returns the end of the source and
-/// the largest loss that a failover would have had.
+/// Produces to the source, and compares the end offsets of both clusters after each write. Returns
+/// the source's end offset and the most that a failover would have lost.
 async fn measure_loss(canary: &Canary) -> Result<(i64, Loss), StepError> {
     let started_at = Instant::now();
     let mut writer = canary.writer(&canary.source).await?;

@@ -1,4 +1,6 @@
-//! The state file of `follow`. Without it, a restart could take the answer of an outdated site.
+//! The state file of `truemirror follow`, which polls both sites to learn which cluster is active.
+//! The file stores the cluster that was last chosen and its generation, a counter that orders the
+//! responses. Without it, a restarted follower could believe a site whose information is outdated.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -38,7 +40,8 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Also writes the file, so that a wrong path shows now and not in a failover.
+    /// Loads the file. Also writes it, so that a wrong path fails now rather than during a
+    /// failover.
     pub(super) fn open(file: &Path, topic: Option<String>) -> Result<Self, MemoryError> {
         let file = file.to_owned();
         let saved = match read(&file) {
@@ -97,7 +100,7 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A crash leaves either the old content or the new one.
+/// Replaces the file atomically: a crash leaves either the old content or the new.
 fn replace(file: &Path, content: &Content) -> io::Result<()> {
     // The rename would replace a device, such as /dev/null.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {

@@ -1,5 +1,7 @@
-//! `truemirror follow`: polls the sites of a pair, and runs the user's command when the answer
-//! changes. Must not choose a cluster: `domain::failback::follower` does.
+//! `truemirror follow`: asks both sites of a mirrored pair of clusters which cluster is active,
+//! once a second, and runs the user's command whenever that changes. Users point a DNS name or a
+//! proxy at the active cluster this way. This file has the polling loop;
+//! `domain::failback::follower` chooses the cluster from the responses.
 
 mod memory;
 mod sites;
@@ -108,7 +110,8 @@ async fn poll(mut sites: Sites, mut memory: Memory, command: &[OsString]) {
         }
         last_outlook = outlook;
 
-        // A full disk must not keep clients on a dead cluster, so the command runs in any case.
+        // A full disk must not keep clients on a dead cluster, so the command runs even if saving
+        // fails.
         if let Err(error) = memory.save(follower.choice.as_ref()) {
             error!(error = %chain(&error), "a restart may return to an older choice");
         }
@@ -118,7 +121,8 @@ async fn poll(mut sites: Sites, mut memory: Memory, command: &[OsString]) {
             is_moving: outlook == Outlook::Moving,
         });
         if let Some(due) = due.filter(|due| announced.as_ref() != Some(due)) {
-            // A failed command can have done a part of its work, so any next answer is a change.
+            // A failed command may have done part of its work, so it runs again whatever comes
+            // next.
             announced = announce(due, command).await;
         }
         sleep(POLL_PAUSE).await;

@@ -1,4 +1,6 @@
-//! Asks the sites of a pair for the active cluster, and logs why a site has no answer.
+//! The HTTP client of `truemirror follow`: asks the truemirror process at each site which cluster
+//! is active. If a site is unreachable or does not know, the reason is logged once, until it
+//! changes.
 
 use std::time::Duration;
 
@@ -14,14 +16,14 @@ use zeroize::Zeroizing;
 
 use super::FollowArgs;
 
-/// A dead site delays each round by this much.
+/// An unreachable site delays each poll by this much.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Sites {
     client: HttpClient,
     token: Option<SecretSource>,
     urls: Vec<String>,
-    /// For each URL: the logged reason why it has no answer.
+    /// For each URL, the failure that was last logged. `None` while the site responds.
     failures: Vec<Option<String>>,
 }
 
@@ -67,7 +69,7 @@ impl Sites {
         answers
     }
 
-    /// Reads the token for each request, so that it can be replaced.
+    /// Rereads the token for each request, so that it can be rotated.
     async fn request(&self, url: &str) -> Result<SiteAnswer<String>, String> {
         let token = self.token.as_ref().map(read_secret).transpose();
         let token = token.map_err(|error| chain(&error).to_string())?;

@@ -1,5 +1,6 @@
-//! Runs the user's command. Values from the sites reach it only as environment variables, so they
-//! never become shell code.
+//! Runs the command that the user gave to `truemirror follow`, which is told whenever the active
+//! cluster changes. Values received from the sites are passed only as environment variables, so
+//! they can never be interpreted as shell code.
 
 use std::ffi::OsString;
 use std::io;
@@ -22,7 +23,7 @@ pub(super) enum CommandError {
     TimedOut,
 }
 
-/// The values for one run of the command.
+/// What one run of the command is told: the chosen cluster, and whether the topics are moving.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
     pub(super) choice: Choice<String>,

@@ -1,5 +1,6 @@
-//! Shortens a burst of equal INFO lines about topics: its first lines stay, and a count replaces
-//! the others. Must not leave out a line of another level.
+//! Keeps the log readable when the same INFO message is logged for many topics in a burst. The
+//! first lines are written, and the rest are replaced by a periodic count. Lines at other levels
+//! are never suppressed.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -11,14 +12,14 @@ use tracing::field::Field;
 use tracing::{Event, Level, Subscriber, info};
 use tracing_subscriber::layer::{Context, Layer};
 
-/// The number of lines that stay at the beginning of a burst.
+/// How many lines are written at the start of a burst.
 const KEPT: usize = 20;
 
-/// The counts are written at this interval. A burst ends with an interval in which at most
-/// [`KEPT`] lines were left out.
+/// How often the counts are logged. A burst ends after an interval in which at most [`KEPT`] lines
+/// were suppressed.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The lines that one call of a log macro has written in a burst.
+/// The lines that one call site has logged during a burst.
 #[derive(Default)]
 struct Burst {
     kept: usize,
@@ -45,8 +46,8 @@ impl Bursts {
         }
     }
 
-    /// The message of each burst, and its lines that were left out since the last call. Forgets the
-    /// bursts that have ended.
+    /// Returns the message of each burst, with the number of lines suppressed since the last call.
+    /// Forgets the bursts that have ended.
     fn take_counts(&self) -> Vec<(String, usize)> {
         let mut counts = Vec::new();
         let mut bursts = self.0.lock().unwrap_or_else(PoisonError::into_inner);

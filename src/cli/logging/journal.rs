@@ -1,5 +1,5 @@
-//! Gives each line its priority if it goes to the journal of systemd, which removes the prefix.
-//! Must not change a line that goes elsewhere.
+//! When the output goes to the systemd journal, prefixes each line with its syslog priority, such
+//! as `<3>`, which the journal then strips. Output that goes anywhere else is left unchanged.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -9,7 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Writes the lines of an error. If the stream is closed, the exit code still has the result.
+/// Writes an error message. A closed stream is ignored, since the exit code still reports the
+/// failure.
 pub(crate) fn write_error(stream: impl Write + AsFd, text: &str) {
     let prefix = is_journal(&stream).then(|| prefix_of(Level::ERROR));
     let lines = format!("{text}\n");
@@ -48,7 +49,8 @@ impl MakeWriter<'_> for LogStream {
     }
 }
 
-/// Takes whole lines. They leave together, so that the lines of two threads do not mix.
+/// A writer for whole lines. Each call makes a single write, so that the lines of two threads do
+/// not interleave.
 pub(super) struct Lines<W> {
     stream: W,
     prefix: Option<&'static str>,
@@ -82,7 +84,8 @@ fn prefix_of(level: Level) -> &'static str {
     }
 }
 
-/// A process with redirected output also inherits the variable, so its device and inode count.
+/// A process with redirected output also inherits `JOURNAL_STREAM`, so the device and inode in the
+/// variable must match those of the stream.
 fn is_journal(stream: &impl AsFd) -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else {
         return false;

@@ -1,4 +1,5 @@
-//! Starts the log of the process: text or JSON on standard error. Must not log anything but panics.
+//! Sets up logging for the process, as text or JSON on standard error, and installs a hook that
+//! logs panics.
 
 mod bursts;
 pub(crate) mod journal;
@@ -16,7 +17,7 @@ use truemirror_config::{Log, LogFormat};
 
 use self::targets::{ReleasedTargets, directives_for_modules};
 
-/// `RUST_LOG` wins over `log.level`. Fails if the directives are invalid.
+/// `RUST_LOG` takes precedence over `log.level`. Fails if the directives are invalid.
 pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
     let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
     let directives = if rust_log.is_empty() {
@@ -27,7 +28,7 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
     let filter = EnvFilter::try_new(directives_for_modules(directives))
         .map_err(|error| format!("RUST_LOG: found {rust_log:?}: {error}"))?;
 
-    // The level debug shows each line, so only the level info counts bursts.
+    // Bursts of repeated messages are summarized only at the info level; debug shows every line.
     let is_info = filter.max_level_hint() == Some(tracing::level_filters::LevelFilter::INFO);
     let bursts = is_info.then(bursts::Bursts::default);
     if let Some(bursts) = bursts.clone() {

@@ -1,5 +1,7 @@
-//! Keeps the released targets of log lines, such as `truemirror::kafka`, in filters and in the
-//! output. The modules have other paths. Must not change the target of a dependency.
+//! Keeps log targets stable. Users filter the log by targets such as `truemirror::kafka`, but
+//! `tracing` uses module paths such as `truemirror_kafka::network`. This file translates filters
+//! from targets to module paths, and log lines from module paths to targets. The targets of
+//! dependencies are left unchanged.
 
 use std::fmt;
 
@@ -8,7 +10,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The beginning of a module path, and the beginning of its target. The first row that fits a path
+/// Pairs of a module path prefix and the target prefix that replaces it. The first matching row
 /// applies.
 #[rustfmt::skip]
 const TARGETS: &[(&str, &str)] = &[
@@ -44,7 +46,7 @@ pub(super) fn directives_for_modules(directives: &str) -> String {
         .map(split_after_target)
         .filter(|(requested, _)| requested.starts_with("truemirror::"))
         .collect();
-    // Of two directives for one path the later applies, and the longer target must win.
+    // If two directives have the same path, the later one applies, so the longest target goes last.
     own_directives.sort_by_key(|(requested, _)| requested.len());
 
     let mut translated = vec![directives.to_owned()];
@@ -69,8 +71,8 @@ fn split_after_target(directive: &str) -> (&str, &str) {
 /// A format whose lines have the target in place of the module path.
 pub(super) struct ReleasedTargets<F> {
     format: F,
-    /// The text in front of the path. In JSON the fields of the event come first, and one of them
-    /// could have the path too.
+    /// The text just before the module path. In JSON, the event's fields come first, and one of
+    /// them could contain the path too.
     key: &'static str,
 }
 

@@ -1,5 +1,6 @@
-//! `truemirror describe --groups`: requests the groups of the mirrors, and prints them. Must not
-//! compute a position.
+//! `truemirror describe --groups`: prints the consumer groups of each mirror, with the cluster that
+//! each reads from, its lag, and whether its offsets are in sync on the other cluster. A running
+//! truemirror process computes these figures; this file only requests and formats them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The arguments of the operator's commands. Must not send requests.
+//! The command-line arguments of the commands that talk to a running truemirror process.
 //!
-//! A struct `...Args` is all of one command line. Its `MirrorArgs` or `ServerArgs` and its
-//! `RouteArgs` find the process, and its `...Flags` say what the command does there. The order of
-//! the fields is the order in the help.
+//! Each command has an `...Args` struct for its whole command line. Within it, `MirrorArgs` or
+//! `ServerArgs` and `RouteArgs` say how to reach the process, and a `...Flags` struct says what to
+//! do there. The help lists the arguments in field order.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -342,18 +342,18 @@ pub struct DirectionArgs {
     pub to: Option<String>,
 }
 
-/// The configuration file as a second way to a listener, beside `--server`. Both flags have
-/// defaults, and the flag that the operator has set wins. clap's derive cannot tell a default from
-/// a typed value, so the traits are written by hand.
+/// `--config` as an alternative to `--server` for finding a process's listener. Both flags have
+/// defaults, and the one that the operator has set wins. clap's derive cannot tell a default from
+/// an explicit value, so the traits are implemented by hand.
 ///
 /// It must be the first field of a command: the derived parser of `ServerArgs` removes `--server`
 /// from the matches.
 #[derive(Debug)]
 pub struct RouteArgs {
     pub(super) config: PathBuf,
-    /// The command line names the file, so it must be valid.
+    /// Whether the command line has `--config`, in which case the file must be valid.
     pub(super) is_config_given: bool,
-    /// The command line or the environment sets `--server`.
+    /// Whether the command line or the environment sets `--server`.
     pub(super) is_server_given: bool,
 }
 
@@ -366,7 +366,7 @@ impl Args for RouteArgs {
             .value_parser(value_parser!(PathBuf))
             .env("TRUEMIRROR_CONFIG")
             .default_value(DEFAULT_CONFIG)
-            // Behind the flags of the command, and in front of --site.
+            // After the command's own flags, and before --site.
             .display_order(800)
             .help(
                 "The configuration file, which provides the listener address and the credentials \
@@ -401,7 +401,7 @@ mod tests {
     use crate::{Command, CommandLine};
 
     #[test]
-    fn the_route_knows_which_flags_are_given() {
+    fn route_args_record_whether_server_and_config_were_given() {
         for command in [
             "status",
             "list",

@@ -1,5 +1,5 @@
-//! Groups partitions by their state and its cause, so that a message has each cause once. Must not
-//! send requests.
+//! Groups partitions by their state and the reason for it, so that a command's output reports each
+//! cause once ("orders-0, orders-1 are FAILED") instead of once per partition.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use truemirror_wire::reason_text;
 
 const NAMED_PARTITIONS: usize = 5;
 
-/// The partitions with one state and one code of their reasons.
+/// The partitions that share a state and a reason code.
 pub(super) struct Cause<'d> {
     pub(super) partitions: Vec<TopicPartition>,
     pub(super) state: &'d str,
-    /// That of the first partition. The others can differ in their offsets.
+    /// The reason of the first partition. Those of the others may mention other offsets.
     pub(super) reason: Option<String>,
 }
 
@@ -26,7 +26,7 @@ impl Cause<'_> {
     }
 }
 
-/// Says that these topics or partitions have a state.
+/// A phrase that says that these topics or partitions are in `state`.
 pub(super) fn in_state(names: &[impl AsRef<str>], state: &str) -> String {
     let verb = if names.len() == 1 { "is" } else { "are" };
     format!("{} {verb} {state}", abridged(names, NAMED_PARTITIONS))

@@ -1,5 +1,6 @@
-//! Commands that change the desired state of topics: sends the call and prints the outcome. Must
-//! not check if a change is allowed: the server does.
+//! The shared part of `start`, `pause`, `resume`, `stop` and `recover`: resolves the selected
+//! topics, sends the request to a running truemirror process, and prints the result for each topic.
+//! That process, the server, decides whether the change is allowed.
 
 use std::sync::Arc;
 
@@ -36,8 +37,8 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// True if the command would change the topic. Checks the desired state, because the states of
-    /// partitions follow it with a delay.
+    /// Whether the command would change the topic. Uses the topic's desired state, because the
+    /// actual states of its partitions follow with a delay.
     fn applies_to(self, topic: &DescribedMirrorTopic) -> bool {
         let desired = PartitionState::from_number(topic.desired_state).ok();
         let desired = desired
@@ -92,8 +93,9 @@ impl ChangeResponse {
         self.code.is_none() && self.topics.is_empty()
     }
 
-    /// The number of accepted topics. Fails if the server refused the whole request. The code of
-    /// the response repeats the first error of a topic, so only another code is such a refusal.
+    /// Returns the number of accepted topics. Fails if the server rejected the whole request. The
+    /// top-level error code repeats the first topic error, so it counts as such a rejection only if
+    /// no topic has that code.
     pub(super) fn accepted_count(&self, mirror: &str) -> Result<usize, OperateError> {
         let codes = self.topics.iter().map(|topic| topic.error_code);
         if !codes.clone().any(|code| code == self.code) {
@@ -114,9 +116,9 @@ pub(super) struct TopicCommand<'a> {
     pub(super) dry_run: bool,
     pub(super) change: Change,
     pub(super) selection: Selection,
-    /// Only a start has these patterns.
+    /// The patterns of `--exclude`. Only `start` has them.
     pub(super) exclude: &'a [String],
-    /// Only a stop raises leader epochs.
+    /// Only `stop` can raise leader epochs.
     pub(super) raise_epochs: bool,
     pub(super) output: Output,
 }
@@ -136,9 +138,9 @@ impl<'a> TopicCommand<'a> {
         }
     }
 
-    /// The topics to change, and the mirror if a pattern made it necessary to describe it. The
-    /// server resolves the patterns of a start, because only the server knows the topics of the
-    /// source.
+    /// Returns the topics to change, and the mirror's description if it was needed to match
+    /// patterns. The patterns of `start` are left to the server, because only it knows the source's
+    /// topics.
     pub(super) async fn resolve(
         &self,
     ) -> Result<(Resolved, Option<DescribedMirror>), OperateError> {
@@ -162,7 +164,7 @@ impl<'a> TopicCommand<'a> {
         self.send_request(names, self.dry_run).await
     }
 
-    /// Asks what the command would do, whatever the command line says.
+    /// Sends the command as a dry run, regardless of the command line.
     pub(super) async fn send_dry_run(
         &self,
         names: &[Arc<str>],
@@ -171,7 +173,7 @@ impl<'a> TopicCommand<'a> {
         self.send_request(names, dry_run).await
     }
 
-    /// A start and a stop also send the patterns.
+    /// The requests of `start` and `stop` also carry the patterns.
     async fn send_request(
         &self,
         names: &[Arc<str>],
@@ -266,7 +268,7 @@ impl<'a> TopicCommand<'a> {
         Ok(true)
     }
 
-    /// Prints one line for each topic and a summary; true if no topic was refused.
+    /// Prints a line for each topic, and a summary. Returns true if no topic was rejected.
     pub(super) fn print_outcome(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         let accepted = outcome.accepted_count(self.mirror)?;
         let refused = outcome.topics.len().saturating_sub(accepted);
@@ -304,7 +306,7 @@ impl<'a> TopicCommand<'a> {
         Ok(refused == 0)
     }
 
-    /// The copy that the command changes.
+    /// How the summary line refers to the mirror.
     fn subject(&self) -> String {
         if !self.clusters.is_named_pair() {
             return format!("mirror {}", self.mirror);
@@ -337,7 +339,7 @@ impl<'a> TopicCommand<'a> {
         }
     }
 
-    /// The acknowledged topics are among the accepted ones.
+    /// `accepted` includes the `acknowledged` topics.
     fn summary(&self, accepted: usize, acknowledged: usize) -> String {
         let effect = self.effect();
         let acknowledgement = self.acknowledgement();
@@ -368,7 +370,7 @@ impl<'a> TopicCommand<'a> {
     }
 }
 
-/// True if a recovery has only ended a task of the topic.
+/// Whether `recover` only acknowledged a finding or late writes, and did not retry the topic.
 fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
     matches!(
         topic.remark(),
@@ -387,14 +389,14 @@ mod tests {
 
     #[test]
     fn a_pattern_selects_only_topics_that_the_command_changes() {
-        // (what is wanted; whether pause, resume and stop are useful)
+        // (desired state, whether pause, resume and stop apply)
         for (desired, applies) in [
             (Mirroring, [true, false, true]),
             (Paused, [false, true, true]),
             (Stopped, [false, false, false]),
             (Unknown, [true, false, true]),
         ] {
-            // The partitions have not followed yet, or have done so for long.
+            // The result must not depend on whether the partitions have reached that state.
             for state in [Mirroring, Failed, Paused, Stopped] {
                 let topic = DescribedMirrorTopic {
                     desired_state: desired.number(),

@@ -1,5 +1,7 @@
-//! The two clusters of a command's mirror, for its messages: their names, the address for the
-//! clients, and the commands that move them. Must not send requests.
+//! Builds the parts of a command's output that mention the two clusters of its mirror: their names,
+//! the bootstrap address for clients, and suggested `switch` or `failover` command lines. The facts
+//! come from the mirror's verdict, the readiness report that `truemirror status` shows. This file
+//! sends no requests.
 
 use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::tools::quoted;
@@ -10,8 +12,8 @@ use super::topics::TopicArgs;
 
 #[derive(Debug)]
 pub(super) struct Clusters {
-    /// The verdict from before the command. Without a process that gives one, it has only the name
-    /// of the mirror.
+    /// The verdict from before the command ran. If no process provided one, it has only the
+    /// mirror's name.
     verdict: Verdict,
 }
 
@@ -31,7 +33,7 @@ impl Clusters {
         self.verdict.cluster_words()
     }
 
-    /// True if a report means the destination by this name.
+    /// Whether `cluster`, a name from a report, refers to the destination.
     pub(super) fn is_destination(&self, cluster: Option<&str>) -> bool {
         cluster == Some(&self.verdict.destination.name)
     }
@@ -44,17 +46,18 @@ impl Clusters {
         self.verdict.has_shared_address
     }
 
-    /// True if the names of the clusters are enough to tell the mirror.
+    /// Whether the mirror belongs to a pair with named clusters, so that `--to` identifies it.
     pub(super) fn is_named_pair(&self) -> bool {
         self.is_pair() && self.verdict.destination.given_name().is_some()
     }
 
-    /// Such a site can have had a failover unnoticed, so a repeated failover here has an effect.
+    /// An unreachable site may have had a failover that this site does not know about, so repeating
+    /// a failover here still has an effect.
     pub(super) fn is_other_site_silent(&self) -> bool {
         self.is_pair() && self.verdict.source.answers == Some(false)
     }
 
-    /// The start of a line with a result.
+    /// The prefix of a result line: the mirror's name, unless the cluster names identify it.
     pub(super) fn prefix(&self) -> String {
         if self.is_named_pair() {
             String::new()
@@ -63,7 +66,7 @@ impl Clusters {
         }
     }
 
-    /// The `switch` or `failover` of these topics to the destination.
+    /// The `switch` or `failover` command line that moves these topics to the destination.
     pub(super) fn command(&self, verb: &str, topics: &TopicArgs) -> String {
         if topics.all {
             return format!("truemirror {verb} {}", self.verdict.flags_for_all());
@@ -80,7 +83,7 @@ impl Clusters {
         )
     }
 
-    /// The answer to a `switch` or `failover` whose topics are at the destination.
+    /// The output of a `switch` or `failover` whose topics are already active on the destination.
     pub(super) fn nothing_to_do(&self, topic_count: usize) -> String {
         let BySide {
             source,
@@ -116,7 +119,8 @@ impl Clusters {
         text
     }
 
-    /// The answer to a `switch` whose topics have moved before some of their groups.
+    /// The output of a `switch` whose topics have already moved, while some of their consumer
+    /// groups have not.
     pub(super) fn only_offsets_move(&self, topic_count: usize) -> String {
         let BySide {
             source,
@@ -130,9 +134,9 @@ impl Clusters {
         )
     }
 
-    /// The line with the address of the destination; empty if the process does not give it, or if
-    /// clients keep their address. Clients can need another listener, so the line says whose
-    /// address it is.
+    /// The line with the destination's bootstrap servers. Empty if the process does not report
+    /// them, or if clients keep a shared address. Clients may need a different listener, so the
+    /// line says that this is the address that truemirror uses.
     pub(super) fn address(&self) -> String {
         let servers = &self.verdict.destination.bootstrap_servers;
         if servers.is_empty() || self.has_shared_address() {
@@ -145,7 +149,7 @@ impl Clusters {
         )
     }
 
-    /// The sentence about clients that keep running.
+    /// The advice about clients that keep running.
     pub(super) const fn restart_advice(&self) -> &'static str {
         if self.has_shared_address() {
             "Restart the clients that fail, and the exceptions in docs/guide/one-address.md#clients"
@@ -167,7 +171,7 @@ impl Clusters {
         )
     }
 
-    /// The direction from eu to us of a pair.
+    /// The mirror `eu-to-us` of a pair.
     #[cfg(test)]
     pub(super) fn example() -> Self {
         let mut clusters = Self::unnamed("eu-to-us");

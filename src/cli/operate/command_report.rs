@@ -1,5 +1,7 @@
-//! Gives a command its line in the log if it has made no changing call: a dry run, a command that
-//! refuses by itself, or one that needs no process. Must not change the result of a command.
+//! Makes sure that every operator command appears in the log of a running truemirror process. The
+//! process logs the change requests that it receives. This file reports the commands that send
+//! none: dry runs, commands that give up before sending, and commands that need no process. A
+//! failed report never changes the command's result.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -19,10 +21,12 @@ use super::server::{OperateError, Server, ServerArgs};
 use super::target::Target;
 use crate::exit;
 
-/// The filter of a command's own log that shows errors and the line of [`CommandReport::log_here`].
+/// A log filter for the command itself, which shows only errors and the line from
+/// [`CommandReport::log_here`].
 pub(crate) const ERRORS_AND_REPORT: &str = concat!("error,", module_path!(), "=info");
 
-/// The time limit of a report to one listener. The operator has the result already, and waits.
+/// The timeout for sending a report to one listener. It is short, because the operator already has
+/// the result and is waiting for the command to exit.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command that has ended.
@@ -35,8 +39,8 @@ pub(crate) struct CommandReport<'a> {
 }
 
 impl CommandReport<'_> {
-    /// Reports to a process of this site, or else of the other site. If none takes the report of a
-    /// change, the command logs it itself.
+    /// Reports to a process at this site, or else at the other site. If none accepts the report,
+    /// the command logs it locally, unless it was a dry run.
     pub(crate) async fn send_to_site(&self, config: &Config, file: &Path) {
         for listener in listeners(config, file) {
             if self.send(&listener).await {
@@ -85,7 +89,8 @@ impl CommandReport<'_> {
     }
 }
 
-/// The listeners for a command that has no flags for them. Their variables count all the same.
+/// The listeners to try, for a command that has no `--server` or `--command-config` flag. The
+/// corresponding environment variables still apply.
 fn listeners(config: &Config, file: &Path) -> Vec<ServerArgs> {
     let named_server = env::var("TRUEMIRROR_SERVER").ok();
     let named_server = named_server.and_then(|address| address.parse().ok());
@@ -110,7 +115,7 @@ fn listeners(config: &Config, file: &Path) -> Vec<ServerArgs> {
     }
 }
 
-/// Sees to it that a command which calls a process has exactly one line in its log.
+/// Ensures that a command that talks to a process gets exactly one line in that process's log.
 pub(crate) struct Reporter {
     invocation: Arc<Invocation>,
     dry_run: bool,
@@ -127,17 +132,17 @@ impl Reporter {
         }
     }
 
-    /// The same target, whose calls carry the name of the command.
+    /// Returns `target`, changed so that its requests carry the command's name.
     pub(crate) fn attach(&mut self, mut target: Target) -> Target {
         target.server.invocation = Some(Arc::clone(&self.invocation));
         self.target = Some((target.server.clone(), target.mirror.clone()));
         target
     }
 
-    /// Takes the exit code or the error of the command.
+    /// Reports how the command ended, given its exit code or error.
     pub(crate) async fn end(self, ending: &Result<u8, OperateError>) {
         let invocation = &self.invocation;
-        // The process has logged the changing call.
+        // The process has already logged the change request.
         if invocation.has_sent_change() {
             return;
         }
@@ -160,7 +165,7 @@ impl Reporter {
         report.send(listener).await;
     }
 
-    /// `None` if the process does not respond, so that a report would only delay the error.
+    /// `None` if the process is not responding, since a report would only delay the error.
     fn result(&self, ending: &Result<u8, OperateError>) -> Option<CommandResult> {
         Some(match ending {
             Ok(_) if self.invocation.has_found_running_switch() => CommandResult::AlreadyRunning,

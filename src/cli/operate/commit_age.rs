@@ -1,5 +1,6 @@
-//! The age of the groups' commits at the standby, for `truemirror status`. Must not measure it: the
-//! process that copies the commits does.
+//! The part of `truemirror status` that says how far the consumer offsets on the standby cluster
+//! are behind those on the active cluster. Only the process that syncs the offsets measures their
+//! age, so this file asks the mirror's processes for it and puts it into words.
 
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use super::findings::request_report;
 use super::members::listeners_of;
 use super::server::ServerArgs;
 
-/// The processes of the other site can be out of reach, and the status must not wait for them.
+/// Short, because the processes at the other site may be unreachable and `status` must not wait for
+/// them.
 const AGE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Asks the other processes of a mirror for the age, unless the process at `listener` has given it.
+/// Adds the age to `verdict`, the mirror's readiness report. If the process at `listener` did not
+/// provide it, asks the mirror's other processes.
 pub(super) async fn add(verdict: &mut Verdict, listener: &ServerArgs) {
     if verdict.commit_age_seconds.is_some() {
         return;

@@ -1,5 +1,7 @@
-//! `start`, `resume` and `recover`: show the records that the mirror would then remove, ask for
-//! confirmation and send the call. Must not check if the call is allowed: the server does.
+//! Runs `start`, `resume` and `recover`. These commands can make the mirror remove records from a
+//! standby that has diverged (a repair), so they first preview the removals and ask for
+//! confirmation. The running truemirror process, the server, decides whether the request is
+//! allowed.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -14,11 +16,11 @@ use super::removals::{Previewer, Wording, removal_text};
 use super::server::OperateError;
 
 impl TopicCommand<'_> {
-    /// Starts, resumes or recovers topics; true if no topic was refused.
+    /// Starts, resumes or recovers topics. Returns true if no topic was rejected.
     pub(super) async fn run_confirmed(&self, flags: RemovalFlags) -> Result<bool, OperateError> {
         let (resolved, _) = self.resolve().await?;
 
-        // The server resolves the patterns of a start, so a start is also sent without names.
+        // The server resolves the patterns of `start`, so it is sent even without topic names.
         let has_work = self.change == Change::Start || !resolved.topics.is_empty();
         let (outcome, removals) = if has_work {
             let removals = self.confirm_removals(&resolved.topics, flags).await?;
@@ -43,9 +45,10 @@ impl TopicCommand<'_> {
         Ok(accepted == outcome.topics.len())
     }
 
-    /// Prints the removals of the topics that a dry run accepts, and asks for confirmation at a
-    /// terminal. Scripts need no confirmation. In a pair it then permits the repairs that it has
-    /// shown. Sends no dry run if the mirror removes nothing.
+    /// Prints the records that would be removed from the topics that a dry run accepts, and asks
+    /// for confirmation if there is a terminal. Scripts need no confirmation. In a pair of mirrors,
+    /// it then stores a permit, an approval for the repairs that it has shown. Sends no dry run if
+    /// the mirror never removes records.
     async fn confirm_removals(
         &self,
         topics: &[Arc<str>],
@@ -57,7 +60,8 @@ impl TopicCommand<'_> {
         };
 
         let outcome = self.send_dry_run(topics).await?;
-        // A dry run that was refused as a whole would hide the removals.
+        // If the whole dry run was rejected, fail now: the preview would be empty and hide the
+        // removals.
         outcome.accepted_count(self.mirror)?;
         let accepted = outcome
             .topics
@@ -65,8 +69,9 @@ impl TopicCommand<'_> {
             .filter(|topic| topic.error_code.is_none());
         let accepted: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
 
-        // The ends come before the preview, so a permit covers only records that it has shown. An
-        // observer may make a dry run, but may not ask for permits.
+        // The log end offsets are read before the preview, so that a permit covers only records
+        // that were shown. A user with the observer role may do a dry run, but may not request
+        // permits.
         let to_approve = if self.dry_run {
             PermitRepairsResponse::default()
         } else {

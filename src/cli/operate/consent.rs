@@ -1,4 +1,6 @@
-//! The confirmation of a `switch` or a `failover`. Must not word its question.
+//! Asks the operator to confirm a command such as `switch` or `failover`. The confirmation is
+//! skipped with `--yes` or `--dry-run`, and is impossible without a terminal. Callers say what is
+//! being confirmed.
 
 use std::io::{self, IsTerminal};
 
@@ -10,7 +12,7 @@ pub(super) enum Consent {
     /// The command has `--yes` or `--dry-run`.
     Waived,
     AtTerminal,
-    /// Nobody can be asked. The command still shows its facts, and may find nothing to do.
+    /// There is no terminal. The command still prints its findings, and may have nothing to do.
     Impossible,
 }
 
@@ -41,8 +43,8 @@ impl Consent {
         Ok(())
     }
 
-    /// The error of a command that has failed before its question. Scripts rely on the exit code
-    /// for a missing `--yes`, whatever else is wrong.
+    /// The error for a command that failed before it could ask. Scripts rely on the exit code for a
+    /// missing `--yes`, so that error takes precedence and the other one is only printed.
     pub(super) fn refusal(self, error: OperateError) -> OperateError {
         if self != Self::Impossible || error.is_usage() {
             return error;

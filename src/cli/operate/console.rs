@@ -1,4 +1,5 @@
-//! Writes to the standard streams, and asks for confirmation. Must not make a text.
+//! Terminal I/O for the operator's commands: writes to standard output and standard error, and asks
+//! for confirmation. Callers provide the texts.
 
 use std::io::Write;
 
@@ -7,12 +8,12 @@ use truemirror_terminal::stdin::reads_yes;
 
 use super::server::OperateError;
 
-/// Writes and flushes `text` at standard output.
+/// Writes `text` to standard output and flushes it.
 pub(super) fn print(text: &str) -> Result<(), OperateError> {
     write(host::stdout(), text)
 }
 
-/// Writes and flushes `text` at standard error.
+/// Writes `text` to standard error and flushes it.
 pub(super) fn eprint(text: &str) -> Result<(), OperateError> {
     write(host::stderr(), text)
 }
@@ -42,7 +43,7 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// Prints text for people. Beside JSON it goes to standard error.
+    /// Prints human-readable text. In JSON mode, it goes to standard error.
     pub(super) fn say(self, text: &str) -> Result<(), OperateError> {
         match self {
             Self::Text => print(text),

@@ -1,5 +1,6 @@
-//! Notices that the only process of a mirror has died on this host. Kafka lists it as a member of
-//! its group until its session times out, so both clusters still look healthy.
+//! Lets `truemirror status` detect that a mirror's only truemirror process has died on this host.
+//! Kafka lists the process as a group member until its session times out, so until then both
+//! clusters look healthy.
 
 use truemirror_config::Config;
 use truemirror_host::host_name;
@@ -9,8 +10,8 @@ use truemirror_readiness::{Finding, Verdict, stopped_process};
 use super::route::{SEARCH_TIMEOUT, listener_address};
 use super::server::{OperateError, Server, ServerArgs};
 
-/// Only a refused connection on the process's own host is proof. From another host, a firewall or a
-/// loopback address has the same effect.
+/// Returns a finding if the process is dead. A refused connection proves this only on the process's
+/// own host. From another host, a firewall or a listener on a loopback address looks the same.
 pub(super) async fn find(verdict: &Verdict, config: &Config, args: &ServerArgs) -> Option<Finding> {
     let [process] = verdict.processes.as_deref()? else {
         return None;

@@ -1,5 +1,6 @@
-//! `truemirror describe`: collects the partitions, for a pair at the site that copies now. Must not
-//! lay them out: `show` does.
+//! `truemirror describe`: collects the state of every mirrored partition from the running
+//! processes. If the other site of a pair is the one that is currently mirroring, its processes are
+//! asked too. `show` formats the output.
 
 use truemirror_readiness::{Depth, Verdict};
 use truemirror_terminal::selection::Selection;
@@ -81,8 +82,9 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
     Ok(description.text())
 }
 
-/// Empty if the process gives none. The clusters are asked only for the processes of a pair, and
-/// for rescue topics.
+/// Requests the readiness report of each mirror; empty if the process provides none. The process
+/// queries the clusters only if that is needed to find the other site's processes or to check
+/// rescue topics.
 async fn request_verdicts(
     listener: &ServerArgs,
     mirror: Option<&str>,
@@ -113,7 +115,7 @@ async fn gather_at_other_site(listener: &ServerArgs, verdict: &Verdict) -> Optio
     gather(&responder.listener, Some(mirror)).await.ok()
 }
 
-/// The line in place of the partitions of the other site.
+/// The line that is printed instead of the other site's partitions if they cannot be fetched.
 fn out_of_reach(verdict: &Verdict) -> String {
     let from = &verdict.source.name;
     let to = &verdict.destination.name;

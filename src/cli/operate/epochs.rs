@@ -1,5 +1,7 @@
-//! `--raise-epochs`: prints the forecast, and checks that the server has taken the flag. Must not
-//! change anything.
+//! The output for `--raise-epochs`. With this flag, a switch or failover raises the destination's
+//! leader epochs above those of the source, so that consumers can move without a restart. This file
+//! prints the forecast of the effect on such consumers, and checks that the server honored the
+//! flag. It changes nothing.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +18,7 @@ use super::server::{Server, ServerArgs};
 
 const NAMES_PER_LINE: usize = 20;
 
-/// The partitions of the selected topics, or the line that says why they are unknown.
+/// The forecast for each partition of the selected topics, or a line that says why there is none.
 async fn fetch(
     args: &ServerArgs,
     mirror: &str,
@@ -91,16 +93,16 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
     )
 }
 
-/// Why the running consumers of a partition may not go on at the right record. The order is that
-/// of the printed lines.
+/// Why the running consumers of a partition might not resume at the correct record. The lines are
+/// printed in this order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Inexact<'p> {
-    /// The leader has not shown the epochs of the copy.
+    /// The leader did not report the epochs of the mirrored log.
     EpochsUnknown,
     CannotRise {
         obstacle: &'p str,
     },
-    /// Copied records have a higher epoch than at the source.
+    /// Mirrored records have a higher epoch than on the source, so consumers would reprocess them.
     Repeats,
 }
 
@@ -137,7 +139,8 @@ impl fmt::Display for Inexact<'_> {
     }
 }
 
-/// One line for each topic and reason that keeps running consumers from going on exactly.
+/// One line for each topic and each reason why running consumers might not resume at the correct
+/// record.
 fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
     let mut names_by_reason: BTreeMap<(&str, Inexact<'_>), Vec<String>> = BTreeMap::new();
     for partition in partitions {
@@ -165,7 +168,7 @@ fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
     lines
 }
 
-/// The message about accepted topics whose stop does not raise the epochs, if there are any.
+/// A warning about the topics that the server stops without raising their epochs, if there are any.
 pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let is_unconfirmed = |topic: &&MirrorTopicResult| {
         topic.error_code.is_none() && topic.remark() != Some(TopicRemark::RaisesEpochs)
@@ -186,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_forecast_names_the_partitions_that_are_not_exact() {
+    fn the_forecast_lists_partitions_whose_consumers_may_skip_or_reprocess() {
         let partition = |partition_index, steps, obstacle: Option<&str>, repeated_offsets| {
             EpochForecastPartition {
                 topic_name: "orders".into(),

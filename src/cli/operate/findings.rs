@@ -1,5 +1,6 @@
-//! Requests the verdict on readiness, and prints the findings that concern a `switch` or a `stop`.
-//! Must not judge a cluster.
+//! Fetches a mirror's verdict, the readiness report that `truemirror status` shows, before a
+//! `switch` or a failover (`stop`). Also formats its findings: the individual problems, each with a
+//! remedy. The running truemirror process evaluates the clusters; this file does not.
 
 use std::time::Duration;
 
@@ -13,16 +14,16 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use super::server::decode_report;
 use super::server::{OperateError, Server, ServerArgs};
 
-/// A switch takes a cluster for dead after this time.
+/// For a switch, a cluster that has not responded within this time counts as down.
 pub(super) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A stop goes on without the verdict after this time.
+/// After this time, a failover proceeds without the verdict.
 const STOP_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
 
-/// The pause before a process that reads the state topic is asked again.
+/// The pause before asking again while a process is still loading the state topic.
 const LOADING_PAUSE: Duration = Duration::from_millis(250);
 
-/// The report of a process; empty if it has an older version.
+/// Requests the readiness report of a process. It is empty if the process runs an older version.
 pub(super) async fn request_report(
     args: &ServerArgs,
     request: &DescribeReadinessRequest,
@@ -40,7 +41,8 @@ pub(super) async fn request_report(
     decode_report("readiness", args, &response.report)
 }
 
-/// Waits for a process that has just started, because its verdict is an obstacle until then.
+/// The verdict for a switch. Waits for a process that has just started, because its verdict blocks
+/// the switch until it has loaded its state.
 pub(super) async fn of_switch(
     args: &ServerArgs,
     mirror: &str,
@@ -59,12 +61,13 @@ pub(super) async fn of_switch(
     }
 }
 
-/// How long a stop waits for the verdict.
+/// How long a failover waits for the verdict.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Haste {
-    /// Clients wait for the stop.
+    /// Wait only briefly, because clients are waiting for the failover.
     Urgent,
-    /// A limit depends on the verdict, so a slow cluster must not pass for one without findings.
+    /// Wait longer: a loss limit depends on the verdict, so a slow cluster must not be mistaken for
+    /// one without problems.
     Thorough,
 }
 
@@ -91,7 +94,7 @@ pub(super) async fn of_stop(
     let response = request_report(args, &request, timeout.min(args.timeout)).await;
     match response {
         Ok(report) => StopVerdict::of(report, mirror, |topic| selection.contains(topic)),
-        // The stop itself reports these errors.
+        // The stop request will report these errors itself.
         Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
             doubt: Some(error.first_line()),
             ..StopVerdict::default()
@@ -117,7 +120,8 @@ pub(super) async fn of_stop(
 }
 
 pub(super) fn warnings(findings: &[Finding]) -> String {
-    // After the move, a deletion would hit the cluster of the applications.
+    // Do not advise a deletion here: after the move, it would hit the cluster that the applications
+    // use.
     let mut findings = findings.to_vec();
     for finding in findings.iter_mut().filter(|one| one.advises_deletion) {
         "for the next step, run: truemirror status".clone_into(&mut finding.remedy);
@@ -126,14 +130,14 @@ pub(super) fn warnings(findings: &[Finding]) -> String {
     labelled("WARNING: ", &findings)
 }
 
-/// A note keeps the label that it has in `status`, so that an ordinary switch shows no warning.
+/// Notes keep their NOTE label from `status`, so that an ordinary switch prints no warning.
 pub(super) fn warnings_and_notes(findings: Vec<Finding>) -> String {
     let is_note = |finding: &Finding| finding.severity == Severity::Note;
     let (notes, others): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_note);
     warnings(&others) + &labelled("NOTE: ", &notes)
 }
 
-/// Each finding after the label, with its further lines indented.
+/// Formats each finding with the label as a prefix, and indents its remaining lines.
 pub(super) fn labelled(label: &str, findings: &[Finding]) -> String {
     findings
         .iter()

@@ -1,5 +1,6 @@
-//! `truemirror finish`: shows the verdict, asks for confirmation, waits for both sites, and prints
-//! what remains. Must not judge a cluster.
+//! `truemirror finish`: ends mirroring permanently, typically after a migration. It prints any
+//! warnings and blockers, asks for confirmation, waits until both sites have completed, and lists
+//! what is left to clean up. The running truemirror process does the checks.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! Prints the steps of a running switch until its end. Must not change anything.
+//! Shows the progress of a switch, the planned move of topics to the other cluster. The switch runs
+//! in the daemon, which keeps its current step in a state record. This file polls that record and
+//! prints each completed step and the outcome. It changes nothing.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use super::console::{eprint, print};
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, secured};
 
-/// The time limit of a request for the record of the switch.
+/// The timeout for one request for the switch record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause after a response.
@@ -27,12 +29,12 @@ const READ_PAUSE: Duration = Duration::from_millis(25);
 /// The pause after an error.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-/// The command ends if the record does not change for `--timeout` and this time. A new coordinator
-/// needs a session timeout.
+/// The command gives up if the record does not change for `--timeout` plus this time. It allows for
+/// a session timeout, after which another process takes over the switch.
 const EXTRA_WAIT: Duration = Duration::from_secs(60);
 
-/// Returns the last record if the switch with this `id` is done. `None` if it is given up, or if
-/// its outcome is unknown.
+/// Returns the final record once the switch with this `id` is done. `None` if the switch was
+/// aborted or its outcome is unknown.
 pub(super) async fn follow(
     listener: &ServerArgs,
     mirror: &str,
@@ -62,7 +64,7 @@ pub(super) async fn follow(
         };
         is_disconnected = false;
 
-        // A later switch has replaced the record, so the end of this one cannot be read.
+        // A later switch has replaced the record, so the outcome of this one is unknown.
         if current.id > id {
             break;
         }
@@ -90,7 +92,7 @@ pub(super) async fn follow(
     Ok(None)
 }
 
-/// Reads the record of the switch at any process that responds.
+/// Reads the switch record from any process that responds.
 struct SwitchReader {
     request: DescribeClusterMirrorsRequest,
     secured: Secured,
@@ -134,7 +136,7 @@ impl SwitchReader {
     }
 }
 
-/// The lines of the steps that are newly complete, and of a new reason for a wait.
+/// The lines for the steps that have completed since the last call, and for a new reason to wait.
 fn new_steps(current: &SwitchValue, previous: &SwitchValue, printed_steps: &mut usize) -> String {
     let mut text = String::new();
     if current.step > SwitchStep::Done {
@@ -278,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_promises_a_write_fence_only_if_the_pair_sets_one() {
+    fn the_final_message_promises_a_write_fence_only_if_the_pair_sets_one() {
         for (fences_source, words) in [
             (
                 Some(true),
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn only_topics_that_are_still_copied_are_said_to_go_on() {
+    fn an_aborted_switch_says_mirroring_continues_unless_paused_or_stopped() {
         for (state, words) in [
             (
                 "is paused; resume it first",
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_is_printed_once_also_if_the_switch_goes_back() {
+    fn each_step_is_printed_once_even_if_the_switch_repeats_steps() {
         let mut printed = 0;
         let known = SwitchValue::default();
         for (step, lines) in [

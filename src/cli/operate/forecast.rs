@@ -1,5 +1,7 @@
-//! The loss of a failover without the source: words it, and compares it with the limits of the
-//! command line. Must not change anything.
+//! Shows what a failover would lose if the source cluster were gone, and checks this against
+//! `--max-loss` and `--max-lag`. The loss has two measures: the number of records that have not
+//! been mirrored, and their age in seconds. A loss that cannot be bounded is unknown, and exceeds
+//! every limit. The figures come from the running truemirror processes; this file changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +35,7 @@ const UNKNOWN: &str = "unknown";
 #[derive(Debug)]
 struct Row<'f> {
     topic: &'f DescribedMirrorTopic,
-    /// Its partitions that are not stopped.
+    /// The number of its partitions that are not stopped.
     partitions: usize,
     loss: Loss,
     /// Its open transactions, as lines; `None` if unknown.
@@ -44,13 +46,14 @@ struct Row<'f> {
 #[derive(Debug, Default)]
 pub(super) struct Losses<'f> {
     rows: Vec<Row<'f>>,
-    /// The topics whose clients may use the source, and that have no row.
+    /// Topics that clients may be using on the source, but for which there is no estimate.
     uncounted: Vec<String>,
     /// The uncounted topics that are no longer mirrored.
     unmirrored: &'f [String],
-    /// Why the source may also have records in topics that nobody can name.
+    /// A warning that the source may also have records in topics whose names are unknown.
     doubt: Option<String>,
-    /// The mirror's `metadata_refresh_interval`, if the source has not listed its topics.
+    /// The mirror's `metadata_refresh_interval`, if the source's topics could not be listed. New
+    /// topics and partitions may have gone unnoticed for that long.
     unlisted_time: Option<Duration>,
     forecast: Option<&'f MirrorForecast>,
 }
@@ -60,17 +63,17 @@ pub(super) struct Losses<'f> {
 pub(super) struct Forecast {
     mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
-    /// `None` if the server has an older version.
+    /// `None` if the server runs an older version.
     refresh_interval: Option<Duration>,
     observations: Observations,
     /// The topics that are no longer mirrored, and that the command names.
     unmirrored: Vec<String>,
 }
 
-/// The facts that a forecast collects.
+/// How much a forecast finds out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
-    /// The ages of the copies, which need no request to the source.
+    /// Only how far behind in time each partition is, which needs no request to the source.
     Ages,
     /// Also the missing records, the open transactions and the groups.
     Records,
@@ -131,8 +134,8 @@ pub(super) async fn fetch(
     })
 }
 
-/// The ages of the copies as version 0.3.0 gives them: the lag of each partition, or the age of the
-/// records behind an open transaction, which this lag leaves out.
+/// Derives the age of each partition's copy from what version 0.3.0 reports: the time lag, or the
+/// age of the records held back by an open transaction, which that lag does not include.
 fn observations_of_lags(
     mirror: &DescribedMirror,
     forecast: Option<&MirrorForecast>,
@@ -162,7 +165,7 @@ fn observations_of_lags(
     observations
 }
 
-/// `None` if the process has an older version.
+/// `None` if the process runs an older version.
 async fn describe_copies(
     args: &ServerArgs,
     mirror: &str,
@@ -197,7 +200,7 @@ fn as_description(forecast: &MirrorForecast) -> DescribedMirror {
 }
 
 /// A line for each cause of FAILED partitions, and one for the paused topics. A failover does not
-/// copy them to their end.
+/// mirror their remaining records.
 pub(super) fn halted(
     topics: &[&DescribedMirrorTopic],
     forecast: Option<&MirrorForecast>,
@@ -259,7 +262,7 @@ fn losses_by_partition(
 }
 
 impl Forecast {
-    /// True if the source has answered for this forecast.
+    /// Whether the source responded with its partitions for this forecast.
     pub(super) fn is_listed(&self) -> bool {
         self.forecast
             .as_ref()
@@ -283,7 +286,8 @@ impl Forecast {
             selection.contains(topic)
         });
 
-        // Without a listing, a row lacks the partitions that no process has begun to copy.
+        // If the source could not be listed, a row omits the partitions that no process has started
+        // to mirror.
         let is_listed = self.is_listed();
         for row in &mut rows {
             let name = &*row.topic.topic_name;
@@ -294,7 +298,8 @@ impl Forecast {
             } else if verdict.starting_late.contains(name) {
                 row.loss = Loss::unknown(Unknown::StandbyStartsLate);
             } else if verdict.unchecked.contains(name) && row.loss.records().most.is_some() {
-                // The count covers only the ends of the logs. The verdict compares their starts.
+                // The count compares only the log end offsets. The start offsets are compared by
+                // the verdict, which could not check this topic.
                 row.loss = Loss::unknown(Unknown::NoLeader);
             }
         }
@@ -435,7 +440,7 @@ impl Losses<'_> {
         self.rows.iter().map(|row| &row.topic.topic_name)
     }
 
-    /// The records that a failover leaves out although the source answers, as lines.
+    /// Lines about the records that a failover loses even if the source is reachable.
     pub(super) fn left_out(&self, source: &str) -> Vec<String> {
         let topics: Vec<_> = self.rows.iter().map(|row| row.topic).collect();
         let mut lines = halted(&topics, self.forecast, source);
@@ -451,7 +456,7 @@ impl Losses<'_> {
         lines
     }
 
-    /// True if no switch could move all of the topics.
+    /// Whether some of the topics are no longer mirrored, so that a switch could not move them all.
     pub(super) const fn has_unmirrored_topics(&self) -> bool {
         !self.unmirrored.is_empty()
     }
@@ -628,7 +633,8 @@ impl Losses<'_> {
             errors.push(format!("missing records: {records}, --max-loss is {limit}"));
         }
 
-        // A producer's commit is acknowledged before the partitions show it.
+        // A transaction's commit is acknowledged to the producer before its markers reach the
+        // partitions.
         let is_open = |row: &&Row<'_>| {
             row.open_transactions
                 .as_ref()
@@ -719,7 +725,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_partition_of_a_topic_that_is_being_started_does_not_stand_for_the_topic() {
+    fn the_loss_of_a_starting_topic_is_unknown_even_if_a_new_partition_has_none() {
         use PartitionState::{Stopped, Unknown};
         let orders = topic("orders", vec![partition(0, Stopped), partition(1, Unknown)]);
         let forecast = Forecast {
@@ -780,7 +786,7 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_is_shown_and_stopped_topics_are_not() {
+    fn the_forecast_shows_every_figure_and_omits_stopped_topics() {
         let mirror = mirror();
         let forecast = forecast();
         let losses = Losses {
@@ -815,7 +821,7 @@ mod tests {
     }
 
     #[test]
-    fn the_confirmation_has_the_cause_of_failed_partitions_once_with_their_loss() {
+    fn failed_partitions_with_the_same_cause_share_one_line_with_their_loss() {
         let mut failed = partition(1, PartitionState::Failed);
         failed.error_message = Some("the logs differ".into());
         let mirror = DescribedMirror {
@@ -843,7 +849,7 @@ mod tests {
     }
 
     #[test]
-    fn no_loss_needs_all_transactions_to_have_ended() {
+    fn max_loss_zero_rejects_a_topic_with_an_open_transaction() {
         let mirror = mirror();
         let mut forecast = forecast();
         for partition in &mut forecast.partitions {
@@ -867,7 +873,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_in_use_without_a_copy_makes_the_total_unknown() {
+    fn a_topic_without_an_estimate_makes_the_total_loss_unknown() {
         let losses = Losses {
             uncounted: vec!["invoices".to_owned()],
             ..Losses::default()
@@ -885,7 +891,7 @@ mod tests {
     }
 
     #[test]
-    fn the_total_has_no_bound_if_the_source_may_have_further_topics() {
+    fn the_total_loss_is_unbounded_if_the_source_may_have_unknown_topics() {
         let forecast = Forecast {
             mirror: mirror(),
             forecast: Some(forecast()),
@@ -911,7 +917,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_no_upper_bound_if_the_verdict_could_not_read_the_same_logs() {
+    fn the_loss_is_unbounded_for_topics_that_the_readiness_check_could_not_read() {
         let forecast = Forecast {
             mirror: mirror(),
             forecast: Some(forecast()),
@@ -936,7 +942,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_has_observed_nothing_passes_no_limit_of_time() {
+    fn max_lag_fails_if_the_lag_of_the_partitions_is_unknown() {
         let mirror = mirror();
         let losses = Losses {
             rows: rows(&mirror, None, &Observations::new(), |_| true),
@@ -951,7 +957,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lags_of_an_older_version_give_the_time_of_a_loss() {
+    fn the_loss_in_seconds_is_derived_from_the_lags_of_an_older_version() {
         let forecast = forecast();
         for (lag_ms, seconds) in [(-1, None), (2_000, Some(60)), (70_000, Some(70))] {
             let mut mirror = mirror();
@@ -973,7 +979,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_and_an_unknown_figure_is_above_each_of_them() {
+    fn loss_limits_are_enforced_and_an_unknown_loss_exceeds_every_limit() {
         let mirror = mirror();
         let forecast = forecast();
         let limits = |max_loss, max_lag: Option<u64>| LimitArgs {
@@ -987,7 +993,7 @@ mod tests {
             (true, None, Some(59), false),
             (false, None, None, true),
             (false, Some(u64::MAX), None, false),
-            // Without a response of the source, the lag is still known.
+            // The lag is known even if the source does not respond.
             (false, None, Some(60), true),
             (false, None, Some(59), false),
         ] {

@@ -1,4 +1,5 @@
-//! One run of a changing command, as far as the log of a process needs it. Must not send anything.
+//! Tracks what happened during one run of an operator's command, such as whether it sent a change
+//! request. `command_report` uses this to give the command exactly one line in the daemon's log.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +41,7 @@ impl Invocation {
         }
     }
 
-    /// Keeps the first cause for which the command does not go on.
+    /// Records why the command did not proceed. Only the first cause is kept.
     pub(super) fn note_refusal(&self, cause: &str) {
         self.refusal.get_or_init(|| cause.to_owned());
     }

@@ -1,5 +1,6 @@
-//! The JSON of the operator's commands. `list` and `describe` begin with the fields of Kafka's own
-//! tool (KIP-1279). Must not compute anything.
+//! The `--json` output of `list`, `describe`, `start`, `resume` and `recover`. The objects of
+//! `list` and `describe` begin with the same fields as those of Kafka's own tool (KIP-1279). This
+//! file only converts the server's responses.
 
 use std::collections::BTreeMap;
 
@@ -42,11 +43,13 @@ struct PartitionJson<'g> {
     last_verified_seconds: Option<f64>,
     desired_state: Option<&'static str>,
     source_reachable: bool,
-    /// Values of held configs after `stop`; null: the broker's default.
+    /// The configs that are overridden while mirroring, with the values that `stop` restores. Null
+    /// means the broker's default.
     held_configs: BTreeMap<&'g str, Option<&'g str>>,
-    /// An ACL denies Write to all users except super users, until `stop`.
+    /// An ACL denies Write to all users except superusers, until `stop`.
     write_denied: bool,
-    /// The write fence of a switch at the source, in words, with the command that removes it.
+    /// A description of the write fence that a switch has set on the source, with the command that
+    /// removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     write_fence: Option<&'g str>,
     /// The topic with the records that only the destination had.
@@ -124,7 +127,7 @@ struct CutJson {
     records: i64,
 }
 
-/// The wire has a negative number for an unknown value, and JSON has null.
+/// The protocol uses a negative number for an unknown value, whereas JSON uses null.
 fn known<T: PartialOrd + From<i8>>(number: T) -> Option<T> {
     (number >= T::from(0)).then_some(number)
 }

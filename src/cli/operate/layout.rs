@@ -1,17 +1,18 @@
-//! Lays a text out beside its label. Must not change a word, nor break a command.
+//! Lays out terminal output in two columns: a label such as NOTE, and text that wraps beside it.
+//! Shell commands in the text are never wrapped, so that they can be copied.
 
 const LABEL_WIDTH: usize = 10;
 
 /// With its label, a line has 120 characters.
 const TEXT_WIDTH: usize = 110;
 
-/// The commands that remedies name. Behind "truemirror", any other word is prose.
+/// The subcommands that appear in advice. Any other word after "truemirror" is ordinary prose.
 const VERBS: [&str; 14] = [
     "check", "delete", "describe", "failover", "finish", "plan", "recover", "replay", "resume",
     "reverse", "run", "start", "status", "switch",
 ];
 
-/// Without a final line feed. Further lines begin below the first one.
+/// Returns the text without a final line feed. Later lines are indented to align with the first.
 pub(super) fn labelled(label: &str, text: &str) -> String {
     let lines: Vec<_> = text.lines().flat_map(wrapped).collect();
     let line_break = format!("\n{:LABEL_WIDTH$}", "");
@@ -31,7 +32,7 @@ fn wrapped(line: &str) -> Vec<String> {
     lines
 }
 
-/// The words of a line. A command is one part, which reaches to the end of the line.
+/// Splits a line into words. A shell command is a single part that extends to the end of the line.
 fn unbreakable_parts(mut line: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     while let Some((word, rest)) = line.split_once(' ') {

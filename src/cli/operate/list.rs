@@ -1,5 +1,5 @@
-//! The output of `list`: the mirrors, with the number of their topics in each state. Must not send
-//! requests.
+//! Formats the output of `truemirror list`: a table of the mirrors, with the number of their topics
+//! in each state. It sends no requests.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Merges the responses of all processes: each process knows the offsets of the partitions that it
-//! owns. Must not print.
+//! Builds a complete description of the mirrors from all truemirror processes at a site. The
+//! processes share the partitions, and each knows the offsets only of those that it owns. So this
+//! file queries every process and merges the responses. It prints nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,11 +37,11 @@ pub(super) struct Unresponsive {
 /// Time limit for the other processes: a hanging process must not delay the output.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Describes `mirror` (or all mirrors) at the server, and then at every process that the server
-/// names.
+/// Requests the description of `mirror` (or all mirrors) from the server, and then from every other
+/// process that the server lists.
 ///
 /// # Errors
-/// The server does not respond, or refuses.
+/// Fails if the server does not respond, or rejects the request.
 pub(super) async fn gather(
     args: &ServerArgs,
     mirror: Option<&str>,
@@ -91,7 +92,7 @@ fn name_hosts(
     mut responses: Vec<(Option<&MirrorMember>, Vec<DescribedMirror>)>,
 ) -> Vec<Vec<DescribedMirror>> {
     let descriptions = responses.iter().flat_map(|(_, mirrors)| mirrors);
-    // Only a process with the mirror names its source.
+    // Only a process that is configured with the mirror reports its source's address.
     let reached: Vec<_> = descriptions
         .filter(|mirror| mirror.source_reachable && !mirror.source_bootstrap.is_empty())
         .map(|mirror| Arc::clone(&mirror.mirror_name))
@@ -137,12 +138,13 @@ fn is_first(
 pub(super) fn address_of(member: &MirrorMember) -> Address {
     Address {
         host: Arc::clone(&member.host),
-        // Port 0 refuses the connection.
+        // An invalid port becomes 0, so that the connection fails.
         port: u16::try_from(member.port).unwrap_or(0),
     }
 }
 
-/// The listeners of the processes that have the mirror of `verdict`, with the login of `known`.
+/// The listeners of the processes that run the mirror of `verdict`, with the credentials of
+/// `known`.
 pub(super) fn listeners_of(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerArgs> {
     let processes = verdict.processes.iter().flatten();
     processes
@@ -154,13 +156,13 @@ pub(super) fn listeners_of(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerA
         .collect()
 }
 
-/// A mirror while it is merged. Its topics are kept by name, apart from its description.
+/// A mirror that is being merged. Its topics are indexed by name, separately from its description.
 struct MergedMirror {
     description: DescribedMirror,
     topics: BTreeMap<Arc<str>, MergedTopic>,
 }
 
-/// A topic while it is merged. Its partitions are kept by index, apart from its description.
+/// A topic that is being merged. Its partitions are indexed separately from its description.
 struct MergedTopic {
     description: DescribedMirrorTopic,
     partitions: BTreeMap<i32, DescribedMirrorPartition>,
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_win_then_the_later_state() {
+    fn the_merge_prefers_partitions_with_offsets_and_then_the_later_state() {
         let merged = merge(vec![
             vec![mirror(
                 "m",
@@ -377,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_mirror_and_an_unreachable_source_win_the_merge() {
+    fn the_merge_prefers_a_known_mirror_and_keeps_an_unreachable_source() {
         let unknown = DescribedMirror {
             error_code: ErrorCode::UNKNOWN_CLUSTER_MIRROR,
             ..mirror("m", &[])

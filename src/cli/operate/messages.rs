@@ -1,9 +1,11 @@
-//! The messages for error codes and partition states. Must not decide anything.
+//! Explains the error codes of mirror requests and the partition states in plain words, for the
+//! output of the operator's commands.
 
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_wire::error_code::ErrorCode;
 
-/// An error of a mirror call: name, number, and the server's message or ours.
+/// Formats the error of a mirror request: its name, its number, and the server's message or a
+/// default one.
 pub(super) fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     let name = code.mirror_name().unwrap_or("unknown error");
     let message = message
@@ -54,7 +56,7 @@ const fn explained(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// The meaning of a state, unless its name says it.
+/// The explanation of a state. Empty if the name says it all.
 pub(super) const fn of_state(state: PartitionState) -> &'static str {
     match state {
         PartitionState::Unknown => "no state has been recorded yet",

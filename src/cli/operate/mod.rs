@@ -1,7 +1,9 @@
-//! The operator's commands: they show and change mirrors through the listener of a running
-//! truemirror. Must not need a configuration, nor check if a call is allowed.
+//! The operator's commands, such as `list`, `pause`, `switch` and `failover`. They inspect and
+//! change mirrors by sending requests to the listener of a running truemirror process. They work
+//! without a configuration file, and leave it to that process to decide whether a request is
+//! allowed.
 //!
-//! Each command returns true if it has succeeded, and false if it has printed why not.
+//! Each command returns true if it succeeded, and false if it failed and has printed the reason.
 
 mod applications;
 mod arguments;
@@ -94,7 +96,7 @@ pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateE
     Ok(true)
 }
 
-/// Starts topics. True if no topic was refused.
+/// Starts topics. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -111,7 +113,7 @@ pub async fn start(
     command.run_confirmed(removal).await
 }
 
-/// Pauses topics. True if no topic was refused.
+/// Pauses topics. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -126,7 +128,7 @@ pub async fn pause(target: &Target, flags: &ChangeFlags) -> Result<bool, Operate
     command.print_outcome(&outcome)
 }
 
-/// Resumes paused topics. True if no topic was refused.
+/// Resumes paused topics. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -139,7 +141,7 @@ pub async fn resume(
     command.run_confirmed(removal).await
 }
 
-/// Retries FAILED partitions. True if no topic was refused.
+/// Retries FAILED partitions. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].

@@ -1,5 +1,9 @@
-//! The last lines of a stop: the positions outside Kafka of which there are signs, each with its
-//! remedy. Must not delay a stop, nor make it fail.
+//! Warns at the end of a failover about applications that store a position outside Kafka's consumer
+//! offsets: Kafka Streams state, Flink checkpoints, Kafka Connect source offsets and schema IDs.
+//! Such a position may be ahead of the mirrored records.
+//!
+//! A warning appears only if there is a *sign* of the application, such as a typical topic or group
+//! name. The search for signs never delays the failover or makes it fail.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -14,17 +18,18 @@ use super::server::{Server, ServerArgs};
 
 const MANUAL: &str = "docs/reference/clients.md#positions-outside-kafka";
 
-/// The most partitions whose ends the text names.
+/// The maximum number of partitions whose end offsets are listed.
 const NAMED_ENDS: usize = 20;
 
-/// The signs that a process finds at the destination while the stop runs.
+/// The search for signs on the destination, which a process runs during the failover.
 #[derive(Debug, Default)]
 pub(super) struct SignSearch {
     found: OnceLock<Signs>,
 }
 
 impl SignSearch {
-    /// Asks the process, and never ends. The caller drops this future when its stop is done.
+    /// Asks the process, and then never completes. The caller drops this future when the failover
+    /// is done.
     pub(super) async fn run(&self, listener: &ServerArgs, mirror: &str) -> Infallible {
         if let Some(signs) = request_signs(listener, mirror).await {
             self.found.get_or_init(|| signs);
@@ -32,11 +37,12 @@ impl SignSearch {
         pending().await
     }
 
-    /// The positions by the signs that have arrived so far, and by the names of the stopped topics.
+    /// The positions indicated by the signs received so far, and by the names of the failed-over
+    /// topics.
     pub(super) fn positions(&self, topics: &[Arc<str>]) -> Positions {
         let mut signs = self.found.get().cloned().unwrap_or_default();
 
-        // A stopped topic is the better sign: a group may belong to other topics.
+        // A failed-over topic is the better sign, because a group may consume other topics.
         for topic in topics {
             if let Some(position) = OutsidePosition::of_topic(topic) {
                 signs.insert(position, format!("topic {topic}"));
@@ -53,7 +59,7 @@ impl SignSearch {
     }
 }
 
-/// `None` after any failure. The stop reports a process that does not serve it.
+/// `None` after any failure. The failover itself reports a process that does not respond.
 async fn request_signs(listener: &ServerArgs, mirror: &str) -> Option<Signs> {
     let request = DescribeSignsRequest {
         mirror_name: mirror.into(),
@@ -63,11 +69,11 @@ async fn request_signs(listener: &ServerArgs, mirror: &str) -> Option<Signs> {
     Some(response.into_signs())
 }
 
-/// The positions of one stop, as its JSON has them.
+/// The positions detected in one failover, as they appear in its JSON output.
 #[derive(Debug, Serialize)]
 pub(super) struct Positions {
     seen: Vec<SeenPosition>,
-    /// The page about all positions, also those without a sign.
+    /// The manual page that covers all such positions, including undetected ones.
     manual: &'static str,
 }
 
@@ -94,7 +100,7 @@ impl SeenPosition {
 }
 
 impl Positions {
-    /// `copy_ends` has a phrase for each partition whose end the command knows.
+    /// `copy_ends` has one phrase for each partition whose end offset is known.
     pub(super) fn text(&self, copy_ends: &[String]) -> String {
         let mut lines = Vec::new();
         for seen in &self.seen {
@@ -174,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn only_positions_with_a_sign_are_named() {
+    fn only_applications_that_were_detected_get_a_warning() {
         for (topics, warnings) in [
             (&["orders"][..], 0),
             (&["a-changelog", "a-repartition"], 1),
@@ -190,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remedy_for_connect_has_the_ends_of_the_copies_or_the_way_to_them() {
+    fn the_kafka_connect_warning_lists_the_end_offsets_or_says_how_to_get_them() {
         for (partitions, expected) in [
             (0, "run this command again with --json."),
             (2, "end at: lines-0 offset 7, lines-1 offset 7\n"),

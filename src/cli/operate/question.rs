@@ -1,5 +1,7 @@
-//! The facts in front of the "yes" of a failover. They have a few lines however many topics there
-//! are, so that they stay on the screen. Must not send requests.
+//! The summary that `truemirror failover` shows before it asks for confirmation: whether the source
+//! cluster is reachable, which topics move, what may be lost, and whether a lossless `switch` is
+//! possible instead. It stays a few lines long however many topics there are, so that it fits on
+//! the screen.
 
 use std::sync::Arc;
 
@@ -19,15 +21,15 @@ pub(super) struct Question<'q> {
     /// The topics that move, sorted.
     pub(super) topics: &'q [Arc<str>],
     pub(super) contact: SourceContact,
-    /// The command has `--abandon-source`, so it copies no further record.
+    /// Whether the command has `--abandon-source`, so that no more records will be mirrored.
     pub(super) abandons_source: bool,
-    /// A finding other than the contact to the source would refuse a switch of these topics.
+    /// Whether a switch of these topics is blocked by something other than an unreachable source.
     pub(super) is_switch_refused: bool,
-    /// A switch is no alternative for such topics.
+    /// Whether some topics are no longer mirrored. A switch is not an alternative for those.
     pub(super) has_unmirrored_topics: bool,
     /// The records that only the source has now.
     pub(super) loss: Loss,
-    /// The number of warnings in front of the question, which can have left the screen.
+    /// The number of warnings printed before this summary. They may have scrolled off the screen.
     pub(super) warnings: usize,
 }
 

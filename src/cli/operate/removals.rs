@@ -1,5 +1,7 @@
-//! The records that `start`, `resume` or `recover` would remove at the destination: requests a
-//! preview, formats it, and permits the repairs that it has shown. Must not compare logs.
+//! Previews the repairs that `start`, `resume` or `recover` would trigger. A *repair* truncates or
+//! deletes a destination topic that has diverged from its source. This file requests the preview
+//! from a running truemirror process, which compares the logs, and formats it. It then sends
+//! *permits*: approvals to remove exactly the records that the operator was shown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,13 +18,13 @@ use truemirror_wire::mirror_rpc::{PermitRepairsRequest, TopicLogEnds};
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs};
 
-/// Topics of one request.
+/// The maximum number of topics in one request.
 const TOPICS_PER_REQUEST: usize = 50;
 
-/// The longest comparison for one request. A listener gives up a call after 30 s.
+/// The time limit for the comparison of one request. A listener times out a request after 30 s.
 const LONGEST_COMPARISON: Duration = Duration::from_secs(25);
 
-/// A process that has the mirror, and whose policy removes records.
+/// A process that runs the mirror, where the mirror's policy may remove records.
 pub(super) struct Previewer {
     listener: ServerArgs,
     server: Server,
@@ -43,8 +45,8 @@ async fn send_query(
 }
 
 impl Previewer {
-    /// Finds such a process; `None` if the mirror removes nothing. `starts` is true if the command
-    /// makes paused or stopped topics mirror.
+    /// Finds such a process; `None` if the mirror never removes records. `starts` is true if the
+    /// command restarts mirroring of paused or stopped topics.
     pub(super) async fn find(
         args: &ServerArgs,
         mirror: &str,
@@ -91,8 +93,8 @@ impl Previewer {
         }))
     }
 
-    /// The log ends that permits for these topics would cover. Empty if they need none, or if the
-    /// process has a version without permits.
+    /// The log end offsets that permits for these topics would cover. Empty if they need no
+    /// permits, or if the process runs a version without them.
     pub(super) async fn log_ends(
         &self,
         topics: &[Arc<str>],
@@ -122,7 +124,7 @@ impl Previewer {
             permits: log_ends,
             ..self.permit_request()
         };
-        // The listener can have closed the idle connection while the operator was reading.
+        // The listener may have closed the idle connection while the operator was reading.
         let server = Server::connect(&self.listener).await?;
         server.call_if_known(&self.subject(), &request).await?;
         Ok(())
@@ -139,8 +141,8 @@ impl Previewer {
         format!("mirror {}", self.query.mirror_name)
     }
 
-    /// The removals of these topics. If no topic of a request can be compared, no further request
-    /// is sent.
+    /// The removals for these topics. If the comparison fails for every topic of a request, no more
+    /// requests are sent.
     pub(super) async fn removals(&self, topics: &[Arc<str>]) -> MirrorRemovals {
         let mut removals = Vec::new();
         let mut failure: Option<Arc<str>> = None;
@@ -184,17 +186,17 @@ impl Previewer {
     }
 }
 
-/// False if both logs could not be compared.
+/// False if the two logs could not be compared.
 pub(super) fn is_known(topic: &TopicRemoval) -> bool {
     topic.records >= 0
 }
 
-/// The circumstances of a preview that change its words.
+/// The context that affects the wording of a preview.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wording<'w> {
     pub(super) names: BySide<&'w str>,
     pub(super) dry_run: bool,
-    /// A repair removes only the records that a preview has shown.
+    /// Whether a repair may remove only records that a preview has shown.
     pub(super) needs_permits: bool,
 }
 
@@ -260,7 +262,7 @@ fn known_removal_lines(
         format!("{name}: truemirror {will} {effect}"),
         format!("  {}", topic.reason),
     ];
-    // Older versions parse the words of a reason, so it cannot have the names.
+    // The reason cannot contain the cluster names, because older versions parse its text.
     if names != UNNAMED_CLUSTERS {
         lines.push(format!(
             "  (the source is {} and the destination is {cluster})",

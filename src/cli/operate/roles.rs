@@ -1,5 +1,6 @@
-//! The head of `status`: the active cluster, its standby, and the effect of a switch or a failover.
-//! Must not judge a cluster.
+//! Formats the first rows of `truemirror status`: which cluster is active, which is the standby,
+//! whether a switch is ready, and what a failover would lose. All facts come from a `Verdict`, the
+//! readiness report of one mirror.
 
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{ClusterState, Finding, LastCommand, Severity, Verdict};
@@ -20,7 +21,7 @@ pub(super) fn both_active(verdict: &Verdict) -> String {
     rows.join("\n")
 }
 
-/// The row that counts the topics of each cluster, if both clusters have some.
+/// The row with the number of active topics on each cluster, if both have some.
 pub(super) fn shares(verdict: &Verdict) -> Option<String> {
     let mut clusters = [&verdict.source, &verdict.destination];
     clusters.sort_by_key(|cluster| &cluster.name);
@@ -36,7 +37,7 @@ pub(super) fn shares(verdict: &Verdict) -> Option<String> {
     ))
 }
 
-/// The row about the topics that are no longer mirrored.
+/// The row about the topics whose mirroring was ended with `truemirror finish`.
 pub(super) fn finished(verdict: &Verdict) -> Option<String> {
     let clusters = [&verdict.source, &verdict.destination]
         .into_iter()
@@ -110,7 +111,8 @@ pub(super) fn direction(verdict: &Verdict) -> String {
     rows.join("\n")
 }
 
-/// True if no record that was read gives a pair its direction, and a silent cluster may have one.
+/// Whether the direction of a pair is unknown: the states that could be read show no active topic
+/// on the source, and an unreachable cluster may know more.
 fn has_unknown_roles(verdict: &Verdict) -> bool {
     verdict.pair.is_some() && verdict.source.active_topics == 0 && verdict.has(Code::ClusterSilent)
 }
@@ -150,7 +152,8 @@ fn excludes_all_topics(verdict: &Verdict) -> bool {
     })
 }
 
-/// A site that comes back alone cannot know whether the other site became active in the meantime.
+/// The Failover row while the standby is unreachable. A site that comes back alone cannot know
+/// whether the other site became active in the meantime.
 fn failover_without_standby(verdict: &Verdict) -> String {
     let standby = &verdict.destination.name;
     let fact = format!("is not possible while {standby} is unreachable");
@@ -165,7 +168,8 @@ fn failover_without_standby(verdict: &Verdict) -> String {
     }
 }
 
-/// The command for a failover to the standby is in the finding about the unreachable cluster.
+/// The Failover row. It omits the failover command, which the finding about an unreachable cluster
+/// already gives.
 fn failover(verdict: &Verdict) -> String {
     let standby = &verdict.destination.name;
     if verdict.destination.answers == Some(false) {
@@ -184,7 +188,8 @@ fn failover(verdict: &Verdict) -> String {
     }
 }
 
-/// Version 0.3.0 sends only the distance of the log ends. It does not prove that the logs agree.
+/// Version 0.3.0 reports only the difference between the end offsets, which does not prove that the
+/// logs match.
 fn loss_by_older_version(verdict: &Verdict) -> String {
     if verdict.findings.iter().any(Finding::leaves_topics_out) {
         return "would leave topics behind".to_owned();
@@ -227,7 +232,7 @@ mod tests {
         }
     }
 
-    /// A healthy pair after a failover to us.
+    /// A healthy pair after a failover to the cluster `us`.
     fn pair() -> Verdict {
         let cluster = |name: &str, active_topics| ClusterState {
             name: name.to_owned(),
@@ -254,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn each_situation_of_a_pair_has_its_row() {
+    fn status_rows_describe_each_situation_of_a_pair() {
         let cases: [(fn(&mut Verdict), _); 9] = [
             (
                 |_| {},

@@ -1,5 +1,6 @@
-//! The listeners that the command line and the configuration name, and the search for one that
-//! responds. Must not change anything, nor choose a mirror: `target` does.
+//! Finds a running truemirror process for a command to talk to. A *route* is the list of listener
+//! addresses to try, taken from `--server` and from the configuration file. This file probes them
+//! for one that responds. It changes nothing, and leaves the choice of the mirror to `target`.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -14,14 +15,15 @@ use super::arguments::RouteArgs;
 use super::findings::request_report;
 use super::server::{OperateError, ServerArgs};
 
-/// The time limit of each request of a search.
+/// The timeout for each probe.
 pub(super) const SEARCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The ways to a process.
+/// The listeners at which a process may be reached.
 pub(super) struct Route {
-    /// `None` if `--server` wins over the file, or if the default file cannot be loaded.
+    /// `None` if `--server` takes precedence over the configuration file, or if the default file
+    /// cannot be loaded.
     pub(super) config: Option<Config>,
-    /// The listeners that the command line and the file name, the best first.
+    /// The listeners from the command line and the configuration file, in order of preference.
     pub(super) listeners: Vec<ServerArgs>,
 }
 
@@ -81,7 +83,7 @@ impl Route {
         })
     }
 
-    /// The best listener that responds. Else the error of the best listener.
+    /// The most preferred listener that responds. If none does, the error of the first one.
     pub(super) async fn nearest(&self) -> Result<Responder, OperateError> {
         let mut responses: FuturesOrdered<_> =
             self.listeners.iter().cloned().map(ask_for_names).collect();
@@ -97,7 +99,7 @@ impl Route {
     }
 }
 
-/// The listener for a command that only reads. If none responds, it is the best one, so that the
+/// The listener for a read-only command. If none responds, returns the preferred one, so that the
 /// command itself reports the error.
 pub(crate) async fn find_listener(
     given: &ServerArgs,
@@ -123,7 +125,7 @@ pub(crate) async fn find_listener(
     })
 }
 
-/// Asks all listeners at once, and returns the quickest one whose report fits.
+/// Asks all listeners concurrently, and returns the first to respond with a report that `fits`.
 pub(super) async fn first_responder(
     listeners: Vec<ServerArgs>,
     fits: impl Fn(&Report) -> bool,
@@ -145,7 +147,8 @@ async fn ask_for_names(listener: ServerArgs) -> Result<Responder, OperateError> 
     Ok(Responder { listener, report })
 }
 
-/// True if the process of the report has the mirror itself, and not only at the other site.
+/// Whether the process that sent the report runs the mirror itself, rather than only knowing that
+/// the other site runs it.
 pub(super) fn runs_mirror(report: &Report, mirror: &str) -> bool {
     let mut verdicts = report.mirrors.iter();
     verdicts.any(|verdict| verdict.is_local && verdict.mirror == mirror)

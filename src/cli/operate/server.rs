@@ -1,4 +1,6 @@
-//! Calls one listener, and explains why it does not respond. Must not know the calls.
+//! The connection from an operator's command to the listener of a running truemirror process, and
+//! the errors of these commands. It retries while the mirror's coordinator is unavailable, and
+//! turns connection failures into advice. It is generic over the requests that it sends.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,7 +60,7 @@ impl ServerArgs {
     }
 }
 
-/// Reads a duration above zero.
+/// Parses a duration, which must be greater than zero.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     if duration.is_zero() {
@@ -67,7 +69,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-/// The fact and the first thing to do after a failed connection.
+/// The message for a failed connection: what happened, and what to try first.
 fn connect_failure(server: &Address, error: &ConnectError) -> String {
     let cause = chain(error);
     if is_login_failure(error) {
@@ -113,7 +115,7 @@ fn outcome_advice(error: &RequestError) -> &'static str {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OperateError {
-    /// No connection.
+    /// The connection failed.
     #[error("{}", connect_failure(.server, .source))]
     Unreachable {
         /// The listener.
@@ -121,7 +123,7 @@ pub enum OperateError {
         /// The cause.
         source: ConnectError,
     },
-    /// Another program, or another version.
+    /// The port belongs to another program, or to an incompatible version.
     #[error(
         "{server} is not a compatible truemirror listener: {source}\n\
          Set --server to the listener.bind address (port 9494 by default), not to a Kafka broker."
@@ -129,10 +131,10 @@ pub enum OperateError {
     NotOurs {
         /// The address.
         server: Address,
-        /// The missing call.
+        /// The error for the unsupported request.
         source: RequestError,
     },
-    /// No response.
+    /// A request got no response.
     #[error("{server}: {}{}", chain(.source), outcome_advice(.source))]
     Request {
         /// The listener.
@@ -140,7 +142,7 @@ pub enum OperateError {
         /// The cause.
         source: RequestError,
     },
-    /// The server refused the whole call.
+    /// The server rejected the whole request.
     #[error("{what}: {}{}", refusal(*.code, .message.as_deref()), refusal_advice(*.code))]
     Refused {
         /// The command or the mirror.
@@ -172,11 +174,11 @@ pub enum OperateError {
     /// A failover now would lose more than the command line allows.
     #[error("a failover could lose more than your limit allows ({0})")]
     AboveLimit(String),
-    /// The command line does not say which mirror it means.
+    /// The command line does not identify one mirror.
     #[doc(hidden)]
     #[error("{0}")]
     Choice(String),
-    /// The command belongs to another host, or to the other mirror of a pair.
+    /// The command must run on another host, or for the other mirror of a pair.
     #[doc(hidden)]
     #[error("{0}")]
     Elsewhere(String),
@@ -203,13 +205,13 @@ impl OperateError {
         matches!(self, Self::AboveLimit(_))
     }
 
-    /// True if the command line lacks something.
+    /// True if the command line is incomplete.
     pub const fn is_usage(&self) -> bool {
         matches!(self, Self::NoConsent | Self::Choice(_))
     }
 
-    /// The message without its further lines, which are advice about `--server` or about commands
-    /// that change something.
+    /// The first line of the message. The other lines give advice about `--server` or about
+    /// commands that make changes.
     pub(super) fn first_line(&self) -> String {
         let message = self.to_string();
         message.lines().next().unwrap_or_default().to_owned()
@@ -250,7 +252,7 @@ pub(super) struct Server {
     invocation: Option<Arc<Invocation>>,
 }
 
-/// TLS and login of the command line.
+/// The TLS settings and credentials from the command line.
 pub(super) fn secured(args: &ServerArgs) -> Result<Secured, OperateError> {
     let security = match &args.command_config {
         None => Security::default(),
@@ -259,7 +261,7 @@ pub(super) fn secured(args: &ServerArgs) -> Result<Secured, OperateError> {
     Ok(Secured::for_command(&security, "listener", args.timeout))
 }
 
-/// Pause between two calls to a coordinator that is not ready.
+/// The pause between two requests to a coordinator that is not ready.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 impl Server {
@@ -269,7 +271,7 @@ impl Server {
         Self::open(&args.server, &secured(args)?, args.timeout, invocation).await
     }
 
-    /// Connects for calls that change nothing.
+    /// Connects for read-only requests.
     pub(super) async fn connect_to(
         address: &Address,
         secured: &Secured,
@@ -305,7 +307,7 @@ impl Server {
         })
     }
 
-    /// Sends DescribeClusterMirrors. Fails if the server refuses the whole request.
+    /// Sends DescribeClusterMirrors. Fails if the server rejects the whole request.
     pub(super) async fn describe(
         &self,
         request: &DescribeClusterMirrorsRequest,
@@ -315,8 +317,8 @@ impl Server {
         Ok(response)
     }
 
-    /// The response, also if it is an error. Retries until the time limit while the coordinator
-    /// moves or loads.
+    /// Returns the response, even if it has an error code. Retries until the timeout while the
+    /// coordinator is moving or loading.
     pub(super) async fn call<R: MirrorRequest>(
         &self,
         request: &R,
@@ -345,8 +347,8 @@ impl Server {
         }
     }
 
-    /// Sends a call that older versions lack; `None` if the process does not know it. Fails if the
-    /// process refuses the request. `what` names the command or the mirror.
+    /// Sends a request that older versions do not support, and returns `None` for such a process.
+    /// Fails if the process rejects the request. `what` names the command or the mirror.
     pub(super) async fn call_if_known<R: MirrorRequest>(
         &self,
         what: &str,
@@ -367,7 +369,7 @@ impl Server {
         Ok(Some(response))
     }
 
-    /// Like [`Self::call_if_known`], for a command that cannot work without the call.
+    /// Like [`Self::call_if_known`], but fails if the process does not support the request.
     pub(super) async fn call_of_new_version<R: MirrorRequest<Response: MirrorResponse>>(
         &self,
         what: &str,
@@ -388,7 +390,8 @@ impl Server {
         let server = self.address.clone();
         match source {
             RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
-            // The last attempt had only the rest of the time, but the operator has waited for all.
+            // Report the whole timeout, which the operator waited for, not the remainder that the
+            // last attempt had.
             RequestError::TimedOut { api, .. } => OperateError::Request {
                 server,
                 source: RequestError::TimedOut {

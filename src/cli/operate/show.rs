@@ -1,4 +1,6 @@
-//! Mirrors and partitions as tables. Must not send requests or merge responses.
+//! Formats the output of `truemirror describe`: a table of the mirrored partitions with their
+//! offsets, lag and state, followed by notes on topics and mirrors. `members` has already fetched
+//! and merged the data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -87,11 +89,11 @@ pub(super) fn desired_state_name(desired_state: i8) -> Option<&'static str> {
     (state != PartitionState::Unknown).then_some(state.name())
 }
 
-/// The facts for the output of `describe`.
+/// The input for the output of `describe`.
 pub(super) struct Description<'d> {
     pub(super) gathered: &'d Gathered,
     pub(super) rows: &'d [Row<'d>],
-    /// Empty if the process has given none.
+    /// The readiness report of each mirror. Empty if the process provided none.
     pub(super) verdicts: &'d [Verdict],
     pub(super) flags: &'d DescribeFlags,
     /// The lines about mirrors whose partitions only another site can show.
@@ -99,7 +101,7 @@ pub(super) struct Description<'d> {
 }
 
 impl Description<'_> {
-    /// With a final line feed.
+    /// The whole output, with a final line feed.
     pub(super) fn text(&self) -> String {
         let mut rows = self.rows.to_vec();
         let copied = self
@@ -137,8 +139,9 @@ impl Description<'_> {
             .map_or(UNNAMED_CLUSTERS, Verdict::cluster_words)
     }
 
-    /// True for a STOPPED partition of a pair whose other direction has the topic now, unless the
-    /// command names its mirror. `is_copied` says that another row shows a copy of the topic.
+    /// Whether to hide a STOPPED partition because the opposite mirror of its pair now mirrors the
+    /// topic. Nothing is hidden if the command names a mirror. `is_copied` says that another row
+    /// shows the topic being mirrored.
     fn is_idle(&self, row: &Row<'_>, is_copied: bool) -> bool {
         let is_stopped = row
             .topic
@@ -153,7 +156,8 @@ impl Description<'_> {
             && self.verdict(row.mirror).is_some_and(stands_by)
     }
 
-    /// `None` also if the rescue topic is known to be deleted.
+    /// The topic that holds the records saved by a repair. `None` if there is none, or if it is
+    /// known to be deleted.
     fn rescue_topic<'r>(&self, row: &Row<'r>) -> Option<&'r str> {
         let name = row.topic.rescue_topic.as_deref()?;
         let verdict = self.verdict(row.mirror).into_iter();
@@ -161,8 +165,8 @@ impl Description<'_> {
         deleted.all(|other| other != name).then_some(name)
     }
 
-    /// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a
-    /// rescue topic.
+    /// Notes for each topic that has overridden configs, an ACL that denies Write, writes to the
+    /// source after its stop, or a rescue topic.
     fn topic_notes(&self) -> String {
         let mut out = String::new();
         let mut previous_topic = None;
@@ -212,7 +216,8 @@ impl Description<'_> {
         out
     }
 
-    /// The errors, the switch, the write fence and the pair of each mirror, and the silent processes.
+    /// Appends each mirror's errors, switch, write fence and pair summary, and then the processes
+    /// that did not respond.
     fn append_mirror_notes(&self, out: &mut String) {
         for mirror in &self.gathered.mirrors {
             let name = &mirror.mirror_name;
@@ -295,7 +300,7 @@ fn partition_table(rows: &[Row<'_>]) -> String {
     format!("{}\n\n{}\n", table.trim_fmt(), summary(rows))
 }
 
-/// The share of the offsets that were found equal, and the age of the newest sample.
+/// The share of offsets that were verified as identical, and the age of the latest sample.
 fn verified(partition: &DescribedMirrorPartition) -> String {
     let offset = offset(partition.verified_offset);
     let age = known_duration(partition.last_verified_ms);
@@ -315,7 +320,8 @@ fn verified(partition: &DescribedMirrorPartition) -> String {
     format!("{share} checked, identical ({} ago)", coarse_age.join(" "))
 }
 
-/// The held configs of a topic, with the values that they get when the topic is stopped.
+/// The configs that are overridden while the topic is mirrored, with the values that a stop
+/// restores.
 pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
     let configs = topic.held_configs.iter().map(|config| {
         let name = &config.name;
@@ -327,13 +333,14 @@ pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
     configs.collect::<Vec<_>>().join(", ")
 }
 
-/// The reason of a partition that a repair has. Such a partition needs no `recover`.
+/// The failure reason of a partition, if a repair will resolve it. Such a partition needs no
+/// `recover`.
 fn repair_of(row: &Row<'_>) -> Option<Reason> {
     let reason = reason_text::decode(row.partition.error_message.as_deref()?);
     reason.code()?.rules().ends_by_repair.then_some(reason)
 }
 
-/// The column REASON. `--failed` shows the difference behind a repair.
+/// The REASON column. For an automatic repair, only `--failed` shows the difference that caused it.
 fn reason(row: &Row<'_>) -> String {
     match repair_of(row) {
         Some(repair) if repair.is_repaired_unaided() => {
@@ -401,8 +408,8 @@ fn summary(rows: &[Row<'_>]) -> String {
     format!("{partitions}: {}{}", counts.join(", "), total_lag(rows))
 }
 
-/// Total lag of all partitions that are not STOPPED. Operators move clients at lag 0, so an unknown
-/// lag must not read 0.
+/// The total lag of all partitions that are not STOPPED. Operators move clients once the lag is 0,
+/// so an unknown lag must never be shown as 0.
 fn total_lag(rows: &[Row<'_>]) -> String {
     let is_mirrored = |row: &&Row<'_>| state_of(row.partition) != PartitionState::Stopped;
     let mirrored: Vec<_> = rows.iter().filter(is_mirrored).collect();
@@ -479,7 +486,7 @@ pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
     )
 }
 
-/// The line of a mirror whose source no process reaches.
+/// The line for a mirror whose source no process can reach.
 pub(super) fn silent_source(mirror: &DescribedMirror, source: &str) -> Option<String> {
     if mirror.source_reachable || !mirror.error_code.is_none() {
         return None;

@@ -1,5 +1,6 @@
-//! Says which applications a switch of some topics would split between both clusters. Must not send
-//! requests.
+//! Warns if a switch of only some topics would split an application across the two clusters, for
+//! example a consumer group that reads one topic that moves and one that stays. The warning
+//! suggests a command that moves the related topics together.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_group_with_a_staying_topic_gets_the_command_for_its_set() {
+    fn a_switch_that_splits_an_idle_group_suggests_moving_its_topics_together() {
         assert_eq!(
             warning_for(&["orders"]),
             "WARNING: group report (idle) also reads payments, which will remain on eu\n\
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_set_moves_without_a_warning() {
+    fn switching_all_remaining_topics_of_an_application_gives_no_warning() {
         assert_eq!(warning_for(&["orders", "payments"]), "");
     }
 }

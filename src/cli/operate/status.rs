@@ -1,4 +1,7 @@
-//! `truemirror status`: the verdicts on readiness, on one screen. Must not judge a cluster.
+//! `truemirror status`: shows on one screen which cluster is active, whether a switch is ready, and
+//! what needs attention. Each mirror has a *verdict*, a readiness report whose *findings* are the
+//! individual problems. The verdicts come from a running process, or directly from the clusters if
+//! no process responds. This file only presents them and chooses the exit code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,10 +28,10 @@ use super::server::OperateError;
 use super::watch::watch;
 use crate::exit;
 
-/// The most findings on the screen.
+/// The maximum number of findings shown.
 const SHOWN_FINDINGS: usize = 10;
 
-/// A cluster that takes longer counts as silent.
+/// A cluster that takes longer than this counts as unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize)]
@@ -90,7 +93,7 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
     Ok(Status::new(verdicts, process_error))
 }
 
-/// True for this mirror itself, and for its way back.
+/// True for this mirror and for its reverse mirror.
 fn is_in_pair_of(verdict: &Verdict, mirror: &str) -> bool {
     verdict.mirror == mirror || verdict.pair.as_deref() == Some(mirror)
 }
@@ -158,7 +161,7 @@ impl Status {
         }
     }
 
-    /// The gravest come first.
+    /// The findings of all mirrors, most severe first.
     fn findings(&self) -> Vec<&Finding> {
         let mut findings: Vec<_> = self
             .mirrors
@@ -234,7 +237,8 @@ impl Status {
     }
 }
 
-/// True for a first copy that waits only in topics whose failure or repair has its own finding.
+/// Whether this is a finding about an incomplete initial sync whose topics all have a finding of
+/// their own about a failure or repair.
 fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
     let is_failed = |topic: &String| {
         let mut findings = verdict.findings.iter();
@@ -243,7 +247,7 @@ fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
     finding.is(Code::FirstCopy) && finding.topics.iter().all(is_failed)
 }
 
-/// Findings with the same remedy share a paragraph, which says the remedy once.
+/// Findings with the same remedy share a paragraph, which gives the remedy once.
 fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
     let mut paragraphs = Vec::new();
     for (first, others) in grouped(findings, |finding| &finding.remedy) {
@@ -254,7 +258,7 @@ fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String
     paragraphs
 }
 
-/// The code stands behind the fact, because a detail can end with a command.
+/// The code follows the first line, because later lines may end with a command to copy.
 fn finding_row(finding: &Finding) -> String {
     let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
     let text = format!("{fact} [{}]\n{details}", finding.code);
@@ -272,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remedy_is_said_once_for_all_of_its_findings() {
+    fn findings_with_the_same_remedy_share_one_paragraph() {
         let findings = [
             Finding::new(Severity::Obstacle, Code::NoProcess, "a\nb", "start"),
             Finding::new(Severity::Wait, Code::NotCopied, "c", "start"),
@@ -287,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_finding_gives_the_exit_code_and_all_fit_on_a_screen() {
+    fn the_worst_finding_sets_the_exit_code_and_the_output_fits_on_one_screen() {
         for (severity, code, words) in [
             (Severity::Note, 0, "ready: truemirror switch"),
             (Severity::Task, 4, "ready: truemirror switch"),

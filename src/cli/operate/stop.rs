@@ -1,5 +1,7 @@
-//! `truemirror failover` and `stop`: sends the call after its preview, and waits for the result.
-//! Must not check if the stop is allowed: the server does.
+//! `truemirror failover`, also called `stop`: stops mirroring topics so that they become writable
+//! on the destination. It shows a preview of the loss, asks for confirmation, sends the request,
+//! and optionally waits for the result. The running truemirror process, the server, decides whether
+//! the stop is allowed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use super::writable::WritableWait;
 use super::{epochs, findings};
 use crate::exit;
 
-/// The page covers the risks that truemirror cannot detect.
+/// The linked page covers the risks that truemirror cannot detect.
 const CHECKLIST: &str = "To avoid skipping records, follow the steps in \
                          docs/runbook/source-down.md#5-check-the-applications\n";
 
@@ -38,18 +40,19 @@ const LEFT_BEHIND: &str =
 #[derive(Default)]
 struct Stopping {
     all_accepted: bool,
-    /// The topics that are stopping or stopped, also by earlier commands.
+    /// The topics that are stopping or stopped, including those stopped by earlier commands.
     topics: Vec<Arc<str>>,
-    /// The topics that the mirror has copied until this command.
+    /// The topics that were still mirroring or paused until this command.
     ended_copies: Vec<Arc<str>>,
-    /// The process has not reached the source before the stop.
+    /// Whether the source was unreachable before the stop.
     was_source_silent: bool,
-    /// The destination was active for all topics before this command.
+    /// Whether the destination was already active for all topics before this command.
     is_needless: bool,
 }
 
 impl Stopping {
-    /// For a command without a result, which would say whether the source has answered.
+    /// Warns if the source was unreachable. Used when there is no recorded result, which would say
+    /// so itself.
     fn warn_of_silent_source(&self, names: BySide<&str>) -> Result<(), OperateError> {
         if self.was_source_silent {
             eprint(&dead_source_warning(names))?;
@@ -58,11 +61,11 @@ impl Stopping {
     }
 }
 
-/// The end of a command that has waited.
+/// The outcome of a command that has waited for the topics to become writable.
 #[derive(Default)]
 struct End {
     exit_code: u8,
-    /// The next step of the operator, which follows all warnings.
+    /// The operator's next step, printed after all warnings.
     last_lines: String,
 }
 
@@ -81,7 +84,8 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError
         ..TopicCommand::new(Change::Stop, target, &flags.change)
     };
 
-    // Clients wait for the stop, so the search runs beside it and ends with it.
+    // Clients are waiting, so the search for applications with positions outside Kafka runs
+    // concurrently and is dropped when the stop ends.
     let search = SignSearch::default();
     tokio::select! {
         biased;
@@ -137,7 +141,8 @@ async fn stop_and_report(
         };
         eprint(&text)?;
     } else if flags.wait && !(flags.yes && stopping.was_source_silent) {
-        // Commits can have passed a copy since the first verdict, unless the source was gone by then.
+        // Consumer offsets may have moved past the mirrored records since the first verdict, unless
+        // the source was already down then.
         let mut losses = command.request_verdict(Haste::Urgent).await.losses;
         losses.retain(|loss| loss.is(Code::CommitsAhead));
         eprint(&findings::warnings(&losses))?;
@@ -190,7 +195,7 @@ impl TopicCommand<'_> {
         } = approved;
         let mut outcome = self.send_stop(&resolved).await?;
 
-        // The server can have found a topic that the preview has not seen.
+        // The server may have found a topic that the preview did not see.
         let is_known = |name| verdict.is_settled || self.selection.name_set.contains(name);
         let is_needless = is_needless
             && outcome.accepted_count(self.mirror)? == outcome.topics.len()
@@ -229,8 +234,8 @@ impl TopicCommand<'_> {
         })
     }
 
-    /// The server gets the patterns too: only it finds the newest topics of the source. Fails if no
-    /// topic matches.
+    /// Sends the patterns along with the names, because only the server finds the source's newest
+    /// topics. Fails if no topic matches.
     async fn send_stop(&self, resolved: &Resolved) -> Result<ChangeResponse, OperateError> {
         let mut outcome = self.send(&resolved.topics).await?;
         outcome
@@ -242,7 +247,8 @@ impl TopicCommand<'_> {
         Ok(outcome)
     }
 
-    /// True if no topic was refused. Only a mirror without a pair is said to stop.
+    /// Prints the outcome, and returns true if no topic was rejected. For a pair, the output says
+    /// "failing over" instead of "stopping".
     fn print_stop(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         if outcome.is_empty() {
             return Ok(true);
@@ -306,7 +312,7 @@ impl TopicCommand<'_> {
         }
     }
 
-    /// The command that follows this failover to its end.
+    /// The command line that waits for this failover to complete.
     fn repeat_command(&self, flags: &StopFlags) -> String {
         let command = self.clusters.command("failover", &flags.change.topics);
         // --to implies --wait.
@@ -318,7 +324,7 @@ impl TopicCommand<'_> {
         format!("{command} --yes{wait}")
     }
 
-    /// The end of a command that does not wait.
+    /// The final message of a command that does not wait.
     fn unawaited_text(&self, flags: &StopFlags) -> String {
         let BySide {
             source,
@@ -368,7 +374,7 @@ impl TopicCommand<'_> {
             stopping.warn_of_silent_source(names)?;
         }
 
-        // A repeated command gives the advice again, because the first one can have been killed.
+        // A repeated command prints the advice again, because the first one may have been killed.
         let has_failed_over = !stopping.is_needless || results.source().is_some();
         let positions = search.positions(topics);
         if has_failed_over && is_writable {

@@ -1,5 +1,6 @@
-//! The part of a failover that changes nothing: shows its loss, holds it against the limits, and
-//! obtains the consent. Must not send the stop.
+//! The read-only first half of `truemirror failover`: estimates the data loss, checks it against
+//! `--max-loss` and `--max-lag`, and asks the operator for confirmation. `stop` then sends the
+//! request that makes the topics writable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,15 +23,16 @@ use super::server::OperateError;
 use super::topics::Resolved;
 use super::writable::is_becoming_writable;
 
-/// The time limit of a forecast on which no decision depends. Clients wait meanwhile.
+/// The timeout for a forecast that is only informative, as with `--yes` and no limits. It is short
+/// because clients are waiting.
 const HURRIED_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The topics of a failover that may be sent.
+/// The topics of a failover that has been approved.
 pub(super) struct Approved {
     pub(super) resolved: Resolved,
     pub(super) described: Option<DescribedMirror>,
-    /// The destination is active for all of them. The stop is still sent, because a pair records
-    /// it.
+    /// The destination is already active for all of them. The request is still sent, because a pair
+    /// of mirrors records every failover.
     pub(super) is_needless: bool,
 }
 
@@ -38,7 +40,7 @@ pub(super) struct Preview<'p> {
     command: &'p TopicCommand<'p>,
     flags: &'p StopFlags,
     verdict: &'p StopVerdict,
-    /// The error is the reason for which the loss is unknown.
+    /// The error says why the loss is unknown.
     forecast: Result<Forecast, String>,
 }
 
@@ -73,7 +75,7 @@ impl<'p> Preview<'p> {
         }
     }
 
-    /// Prints the forecast and the facts of the question for the `accepted` topics of a dry run.
+    /// Prints the forecast and the confirmation summary for the `accepted` topics of a dry run.
     pub(super) async fn show_dry_run(
         &self,
         accepted: &[Arc<str>],
@@ -101,7 +103,8 @@ impl<'p> Preview<'p> {
         self.check_limits()
     }
 
-    /// The topics that move, or else those for which an earlier command has not ended.
+    /// The topics that move or, if there are none, those that an earlier command has not made
+    /// writable yet.
     fn awaited_topics(
         &self,
         accepted: &[Arc<str>],
@@ -117,7 +120,7 @@ impl<'p> Preview<'p> {
         topics
     }
 
-    /// Fails if a limit or the operator is against the failover.
+    /// Fails if the loss exceeds a limit, or if the operator does not confirm.
     pub(super) async fn approve(&self, consent: Consent) -> Result<Approved, OperateError> {
         let command = self.command;
         if self.flags.limits.has_limit() {
@@ -178,7 +181,8 @@ impl<'p> Preview<'p> {
         Some(forecast.losses(&self.command.selection, self.verdict))
     }
 
-    /// The forecast waits longer for a slow source than the verdict does.
+    /// Whether the source is reachable. The forecast takes precedence, because it waits longer for
+    /// a slow source than the readiness check does.
     fn contact(&self) -> SourceContact {
         if self.forecast.as_ref().is_ok_and(Forecast::is_listed) {
             SourceContact::Answers
@@ -199,14 +203,15 @@ impl<'p> Preview<'p> {
         }
         topics.extend(self.losses().iter().flat_map(Losses::topics).cloned());
 
-        // Right after a switch of its pair, the mirror still has the topics as stopped.
+        // Right after a switch in the opposite direction, this mirror still lists the topics as
+        // stopped.
         if topics.is_empty() && self.command.clusters.is_pair() {
             topics.extend(self.verdict.topics.iter().map(|name| name.as_str().into()));
         }
         topics.into_iter().collect()
     }
 
-    /// The lines about records that the failover leaves out although the source answers.
+    /// Warnings about records that the failover loses even if the source is reachable.
     fn warnings(&self, described: Option<&DescribedMirror>) -> Vec<String> {
         let source = self.command.clusters.names().source;
         let lines = if let Some(losses) = self.losses() {
@@ -225,7 +230,7 @@ impl<'p> Preview<'p> {
     fn question(&self, topics: &[Arc<str>], described: Option<&DescribedMirror>) -> String {
         let unknown = Loss::unknown(Unknown::Unreported);
         let counted = self.losses().map_or(unknown, |losses| losses.total());
-        // Without an answer of the source, an empty forecast proves nothing.
+        // If the source has not responded, an empty forecast proves nothing.
         let is_unproven = counted == Loss::NONE && self.contact() != SourceContact::Answers;
         let loss = if is_unproven {
             [counted, unknown].into_iter().sum()
@@ -252,7 +257,7 @@ impl<'p> Preview<'p> {
 
     fn show_forecast(&self) -> Result<(), OperateError> {
         if let Err(reason) = &self.forecast {
-            // The exit code has the result if standard error is closed.
+            // If standard error is closed, the exit code still reports the result.
             eprint(&format!(
                 "cannot estimate the potential data loss: {reason}\n"
             ))
@@ -265,7 +270,7 @@ impl<'p> Preview<'p> {
         self.command.output.say(&text.unwrap_or_default())
     }
 
-    /// A loss that nobody has counted exceeds every limit.
+    /// An unknown loss exceeds every limit.
     fn check_limits(&self) -> Result<(), OperateError> {
         let limits = &self.flags.limits;
         if !limits.has_limit() {

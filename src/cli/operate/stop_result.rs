@@ -1,5 +1,6 @@
-//! The end of a failover: requests the recorded results of the stopped topics, and words them.
-//! Must not count records: the mirror's coordinator does.
+//! Reports what a completed failover left behind on the source cluster. The process that
+//! coordinates the mirror counts the missing records of each partition and stores this as the
+//! topic's *stop result*. This file requests these results and formats them as text or JSON.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,20 +29,20 @@ use super::server::{OperateError, Server, ServerArgs};
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The most partitions that a summary names.
+/// The maximum number of partitions listed in a summary.
 const NAMED_PARTITIONS: usize = 5;
 
-/// The results of the topics of one command. A topic has none after a switch, after a stop by an
-/// older version, and after `recover` has acknowledged its shortfall.
+/// The results for the topics of one command. A topic has none after a switch, after a stop by an
+/// older version, or once `recover` has acknowledged its missing records.
 #[derive(Debug, Default)]
 pub(super) struct Results {
     topics: BTreeMap<Arc<str>, StopResult>,
-    /// Why the result of some topics is missing, although they must have one.
+    /// Why the result is missing for topics that should have one.
     error: Option<String>,
     /// See [`Self::distrust_earlier`].
     may_be_outdated: bool,
     config_mismatches: BTreeMap<Arc<str>, Vec<ConfigMismatch>>,
-    /// The reason of each topic.
+    /// For each topic, why its leader epochs were not raised.
     epochs_not_raised: BTreeMap<Arc<str>, Arc<str>>,
 }
 
@@ -79,7 +80,7 @@ struct PartitionJson<'r> {
 }
 
 impl Results {
-    /// Waits until each running stop of these topics has its result.
+    /// Requests the results, and retries until every stop of these topics has one.
     pub(super) async fn request(server: &ServerArgs, mirror: &str, topics: &[Arc<str>]) -> Self {
         let topics = topics.iter().cloned().collect();
         let listener = ServerArgs {
@@ -138,8 +139,9 @@ impl Results {
         Ok(Some(results))
     }
 
-    /// For a pair whose other site is unreachable. That site may have taken over since an earlier
-    /// failover, so only the results of the copies that this command has `ended` bound the loss.
+    /// For a pair whose other site is unreachable. That site may have become active since an
+    /// earlier failover, so only the results for the topics that this command has `ended` bound the
+    /// loss.
     pub(super) fn distrust_earlier(&mut self, ended: &[Arc<str>]) {
         let ended: BTreeSet<_> = ended.iter().collect();
         self.may_be_outdated = self.topics.keys().any(|topic| !ended.contains(topic));
@@ -170,8 +172,8 @@ impl Results {
         losses.chain(unreported).sum()
     }
 
-    /// Notes that a process of an older version has stopped one of these topics, which were copied
-    /// until this command.
+    /// Records an error if one of these topics, which were mirrored until this command, has no
+    /// result. A process of an older version must have stopped it.
     pub(super) fn expect(&mut self, ended_copies: &[Arc<str>]) {
         let mut names = ended_copies.iter();
         if let Some(name) = names.find(|name| !self.topics.contains_key(*name)) {
@@ -181,7 +183,7 @@ impl Results {
         }
     }
 
-    /// The worst news of the source among all topics; `None` without a result.
+    /// The worst state of the source across all topics; `None` if there is no result.
     pub(super) fn source(&self) -> Option<SourceAtEnd> {
         self.topics.values().map(|result| result.source).max()
     }
@@ -256,7 +258,8 @@ impl Results {
         text
     }
 
-    /// The end of each copy in words. No remedy needs the ends of an application's internal topics.
+    /// A phrase with the end offset of each partition. The internal topics of applications are
+    /// omitted, because no remedy needs their offsets.
     pub(super) fn copy_ends(&self) -> Vec<String> {
         let mut ends = Vec::new();
         for partition in self.partitions() {
@@ -270,7 +273,8 @@ impl Results {
         ends
     }
 
-    /// Says why the copies count as incomplete: they lack more decided records than `max_loss`.
+    /// A message if the failover is incomplete: a reachable source has more than `max_loss` records
+    /// below its last stable offset that were not mirrored.
     pub(super) fn owed_above(&self, max_loss: Option<u64>, names: BySide<&str>) -> Option<String> {
         let BySide {
             source,
@@ -333,7 +337,7 @@ pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
     )
 }
 
-/// False if the silence of the source is all that is known, which the summary says once.
+/// False if all that is known is that the source was unreachable, which the summary says once.
 fn has_own_facts(stopped: &StoppedPartition) -> bool {
     stopped.ending != Ending::SourceSilent
         || stopped.least_records > 0
@@ -433,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_allows_owed_records_and_a_dead_source_only_warns() {
+    fn missing_records_above_max_loss_fail_but_an_unreachable_source_only_warns() {
         let given_up = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
         for (max_loss, is_incomplete) in [(None, true), (Some(39), true), (Some(40), false)] {
             assert_eq!(
@@ -455,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn the_result_of_an_earlier_failover_is_no_bound_while_the_other_site_is_unreachable() {
+    fn an_earlier_result_does_not_bound_the_loss_if_the_other_site_is_unreachable() {
         for (ended, most_records) in [(vec!["orders".into()], Some(40)), (Vec::new(), None)] {
             let mut results = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
             results.distrust_earlier(&ended);

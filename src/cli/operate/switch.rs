@@ -1,6 +1,7 @@
-//! `truemirror switch`: shows the verdict, asks for confirmation and begins the switch. The daemon
-//! enforces the verdict again when the switch begins. Must not do a step: the mirror's coordinator
-//! does, and `follow` prints it.
+//! `truemirror switch`: a planned, lossless move of topics to the standby cluster. The command
+//! shows the mirror's *verdict* (its readiness report), asks for confirmation and starts the
+//! switch. The daemon checks readiness again and performs all the steps; `follow` prints their
+//! progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,16 +29,19 @@ use super::split;
 use super::target::Target;
 use super::writable::WritableWait;
 
-/// The time limit of the call that begins or checks a switch. `--timeout` is for the switch.
+/// The timeout for the request that starts or checks a switch. `--timeout` limits the switch
+/// itself.
 const CALL_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The pause before the next verdict, if the process has not read the end of a switch yet.
+/// The pause before requesting the verdict again, while the process still sees a completed switch
+/// as running.
 const VERDICT_PAUSE: Duration = Duration::from_millis(250);
 
-/// The most topics that a line names.
+/// The maximum number of topics listed in a line.
 const NAMED_TOPICS: usize = 20;
 
-/// Switches topics to the destination. True if it is writable, or if a dry run finds no obstacle.
+/// Switches topics to the destination. Returns true if they are writable there, or if a dry run
+/// finds no blocker.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -65,14 +69,15 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 
         command.consent.ensure_possible()?;
 
-        // This verdict has waived all obstacles, so the request must not begin a switch.
+        // The verdict ignores all blockers while a switch is running, so this request must not
+        // start a new one.
         let result = command.send(Request::DryRun).await?;
         if is_running(&result) {
             eprint(&findings::warnings(&verdict.findings))?;
             return command.announce_and_follow(&result, &verdict).await;
         }
 
-        // The switch has ended, and the process that gave the verdict has not read this yet.
+        // The switch has ended, but the process that gave the verdict has not seen that yet.
         if ended_at.get_or_insert_with(Instant::now).elapsed() >= CLUSTER_TIMEOUT {
             eprint(&format!(
                 "{}the last switch has completed, but the process at {} still shows it as running. \
@@ -86,13 +91,14 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
     }
 }
 
-/// The id 0 means that the request has only checked, or has found nothing to switch.
+/// An ID of 0 means that the request was only a check, or found nothing to switch.
 const fn is_running(result: &SwitchResult) -> bool {
     result.id != 0
 }
 
-/// The request for a process of an older version, which only this command guards. Its topics stand
-/// only in the field of the switch, so a process that does not know switches stops nothing.
+/// Starts the switch on a process of an older version, where this command does the only readiness
+/// check. The topics are given only in the `switch` field, so a process that does not support
+/// switches stops nothing.
 async fn send_as_stop(
     server: &Server,
     what: &str,
@@ -131,7 +137,8 @@ impl SwitchCommand<'_> {
         self.consent != Consent::Waived
     }
 
-    /// Begins a new switch, unless the verdict, the server or the operator is against it.
+    /// Starts a new switch, unless the verdict has a blocker, the server rejects it, or the
+    /// operator declines.
     async fn begin(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
         let mirror = self.mirror;
         let flags = self.flags;
@@ -148,7 +155,7 @@ impl SwitchCommand<'_> {
             eprint(&Box::pin(epochs::warnings(self.server, mirror, &self.selection)).await)?;
         }
 
-        // A confirmation shows the result of a dry run.
+        // The confirmation prompt shows the result of a dry run.
         let request = if flags.dry_run || self.needs_consent() {
             Request::DryRun
         } else {
@@ -222,7 +229,7 @@ impl SwitchCommand<'_> {
         }
     }
 
-    /// Prints the findings. False if one of them is an obstacle.
+    /// Prints the findings. Returns false if one of them is a blocker.
     fn accepts_findings(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
         let findings = verdict.findings.iter().cloned();
         let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_obstacle);
@@ -255,7 +262,7 @@ impl SwitchCommand<'_> {
         Ok(false)
     }
 
-    /// Ends a command for which the server has found only topics that are stopped already.
+    /// Completes a command for which the server found only topics that are already stopped.
     async fn end_without_topics(
         &self,
         mut result: SwitchResult,
@@ -266,7 +273,7 @@ impl SwitchCommand<'_> {
             return Ok(false);
         }
 
-        // The dry run has found nothing to ask about, and a pair must still record the command.
+        // The dry run found nothing to confirm, but a pair must still record the command.
         if self.needs_consent() {
             result = self.send(Request::Switch).await?;
             if is_running(&result) {
@@ -303,7 +310,7 @@ impl SwitchCommand<'_> {
         Ok(is_writable)
     }
 
-    /// Names the switch that runs now, and follows it unless the command is a dry run.
+    /// Announces the running switch, and follows its progress unless this is a dry run.
     async fn announce_and_follow(
         &self,
         result: &SwitchResult,
@@ -345,8 +352,8 @@ impl SwitchCommand<'_> {
         self.has_moved_all(verdict, &finished.topics)
     }
 
-    /// Exit code 0 promises that each topic of the verdict has moved. Names the topics that are
-    /// `due` and not `moved`.
+    /// Exit code 0 promises that every topic in the verdict has moved. Prints the topics that are
+    /// `due` but not in `moved`, and returns false if there are any.
     fn has_moved_all(
         &self,
         verdict: &SwitchVerdict,

@@ -1,5 +1,7 @@
-//! Finds the mirror that a command changes, and a process that has it, at either site. Must not
-//! change anything.
+//! Works out which mirror a command applies to, from `--mirror`, `--to` or the current direction of
+//! a pair, and finds a running process for that mirror at either site. It decides by the *verdicts*
+//! of the processes, the readiness reports that also name each mirror's clusters. It changes
+//! nothing.
 
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Report, Verdict};
@@ -11,7 +13,7 @@ use super::findings::{CLUSTER_TIMEOUT, request_report};
 use super::route::{Responder, Route, SEARCH_TIMEOUT, first_responder, runs_mirror};
 use super::server::{OperateError, ServerArgs};
 
-/// The mirror that a command changes, and the listener that gets the calls.
+/// The mirror that a command changes, and the listener to send the requests to.
 #[derive(Debug)]
 pub struct Target {
     pub server: ServerArgs,
@@ -33,14 +35,14 @@ impl Target {
 /// How a command chooses between the mirrors of a pair.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Choice<'a> {
-    /// The mirror that copies now.
+    /// The mirror that is currently replicating.
     Active,
     /// The mirror of the nearest process, for a command that acts on both.
     Nearest,
     /// Only by name.
     Named,
-    /// By name or by the cluster of `--to`, never by the present direction: a repeated command must
-    /// not move the clients back.
+    /// By name or by the cluster in `--to`, never by the current direction: repeating a command
+    /// must not move the clients back.
     Move {
         /// The name of the command, for advice.
         verb: &'static str,
@@ -61,7 +63,8 @@ impl<'a> Choice<'a> {
     }
 }
 
-/// Fails if the command line fits several mirrors or none, or if no process of the mirror responds.
+/// Fails if the command line matches several mirrors or none, or if no process of the mirror
+/// responds.
 pub(crate) async fn find_target(
     args: &MirrorArgs,
     route_args: &RouteArgs,
@@ -119,8 +122,8 @@ pub(crate) async fn find_target(
     })
 }
 
-/// The verdict on the mirror that the command means. If the first report leaves the direction of
-/// the mirror in doubt, the process is asked to contact the clusters.
+/// The verdict of the mirror that the command refers to. If the first report leaves the mirror's
+/// direction uncertain, the process is asked to contact the clusters.
 async fn choose_mirror(
     mut verdicts: Vec<Verdict>,
     name: Option<&str>,
@@ -140,8 +143,8 @@ async fn choose_mirror(
                 verdict = only_match(&verdicts, Some(&mirror), choice)?;
             }
 
-            // A slow destination must not get the advice to fail over in the other direction, so it
-            // gets a second, longer time.
+            // A destination that is merely slow must not lead to the advice to fail over in the
+            // other direction, so it gets a second attempt with a longer timeout.
             if !(choice.moves_clients() && is_only_destination_silent(&verdict)) {
                 break;
             }
@@ -162,7 +165,7 @@ fn is_only_destination_silent(verdict: &Verdict) -> bool {
     verdict.source.answers == Some(true) && verdict.destination.answers == Some(false)
 }
 
-/// The one verdict that fits `--mirror` and `--to`. The error lists all mirrors.
+/// The one verdict that matches `--mirror` and `--to`. The error lists all mirrors.
 fn only_match(
     verdicts: &[Verdict],
     name: Option<&str>,
@@ -204,8 +207,8 @@ fn only_match(
     Err(OperateError::Choice(text))
 }
 
-/// For a pair: fails if the clients would move to a dead cluster, and warns if a silent cluster
-/// can have taken them over.
+/// For a pair: fails if the clients would move to an unreachable cluster, and warns if an
+/// unreachable source may have become active in the meantime.
 fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), OperateError> {
     let is_way_back = |other: &&Verdict| Some(&other.mirror) == verdict.pair.as_ref();
     let Some(way_back) = verdicts.iter().find(is_way_back) else {
@@ -239,8 +242,8 @@ fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), Operat
     ))
 }
 
-/// A process of the mirror, among the members of its group and the listeners of the route. The
-/// error says where to run the command.
+/// Finds a process that runs the mirror, among the members of its group and the configured
+/// listeners. The error says where to run the command instead.
 async fn find_process(
     route: &Route,
     verdict: &Verdict,
@@ -315,7 +318,8 @@ async fn healthy_listener(responder: Responder, mirror: &str) -> ServerArgs {
     peer.unwrap_or(responder).listener
 }
 
-/// The login and the time limit of `listener` for another address. `None` if it is no address.
+/// Another address with the credentials and timeout of `listener`. `None` if the address is
+/// invalid.
 fn with_address(listener: &ServerArgs, address: &str) -> Option<ServerArgs> {
     Some(ServerArgs {
         server: address.parse().ok()?,

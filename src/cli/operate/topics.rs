@@ -1,4 +1,6 @@
-//! Selects the topics of a command by names, patterns or `--all`. Must not send requests.
+//! The `--topics` and `--all` flags, and how they resolve to the topics that a command changes. A
+//! topic given by name is always included. A topic that only matches a pattern is skipped if the
+//! command would not change it.
 
 use std::sync::Arc;
 
@@ -47,7 +49,7 @@ pub(super) struct Resolved {
 
 impl Resolved {
     pub(super) fn is_left_out(&self, topic: &Arc<str>) -> bool {
-        // The order is that of a merged description, which is sorted.
+        // `left_out` is sorted, because the merged description of a mirror is.
         self.left_out.binary_search(topic).is_ok()
     }
 }

@@ -1,4 +1,4 @@
-//! `--watch`: prints an output again and again. Must not make the output.
+//! `--watch`: reprints a command's output every two seconds until Ctrl-C.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::server::OperateError;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Ends at an interrupt.
+/// Runs until interrupted.
 pub(super) async fn watch(
     output: impl AsyncFn() -> Result<String, OperateError>,
 ) -> Result<(), OperateError> {

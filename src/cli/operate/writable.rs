@@ -1,5 +1,6 @@
-//! Waits until the topics of a failover or a switch are writable, and says which partitions hold
-//! it up. Must not change anything.
+//! Waits until the topics of a failover or a switch are writable on the destination: all partitions
+//! are STOPPED, and the topics' own configs and ACLs are restored. If that takes long, it tells the
+//! operator which partitions are holding it up and why. It changes nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,15 +26,15 @@ use super::show::state_of;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A command that has waited this long gives the causes.
+/// After waiting this long, the command prints the causes of the delay.
 const SHORT_WAIT: Duration = Duration::from_secs(5);
 
 const SHOWN_CAUSES: usize = 5;
 
-/// The causes for which topics are not writable yet.
+/// Why the topics are not writable yet.
 struct Delay {
     causes: Vec<String>,
-    /// A partition may still wait for the last records of the source.
+    /// Whether a partition may still be waiting for the source's last records.
     awaits_source: bool,
 }
 
@@ -72,7 +73,7 @@ impl Delay {
             });
         }
 
-        // The configs come back after the partitions have stopped.
+        // Configs and ACLs are restored only after the partitions have stopped.
         let held: Vec<_> = topics
             .iter()
             .filter(|topic| is_held(topic))
@@ -115,12 +116,12 @@ const fn is_held(topic: &DescribedMirrorTopic) -> bool {
 }
 
 pub(super) struct WritableWait<'w> {
-    /// Its time limit is that of the wait.
+    /// Its timeout limits the whole wait.
     pub(super) server: &'w ServerArgs,
     pub(super) mirror: &'w str,
     pub(super) clusters: &'w Clusters,
     pub(super) topics: BTreeSet<Arc<str>>,
-    /// The command that waits again.
+    /// The command line with which the operator can wait again.
     pub(super) repeat_command: String,
     /// True for a failover that has no `--abandon-source` yet.
     pub(super) may_abandon_source: bool,
@@ -180,8 +181,8 @@ impl WritableWait<'_> {
             return Ok(Some(delay));
         }
 
-        // A process that has just started describes no topic at all. So only a description after
-        // its loading counts.
+        // A process that has just started describes no topics at all, which looks like success. So
+        // only a description from after it has loaded its state counts.
         let request = Depth::Names.request(Some(mirror), server.timeout);
         let report = request_report(server, &request, server.timeout).await?;
         if report.is_loading {
@@ -191,7 +192,8 @@ impl WritableWait<'_> {
         describe().await
     }
 
-    /// `advice` is for a delay that `--abandon-source` cannot end.
+    /// Prints the causes of the delay. `advice` is used unless `--abandon-source` can end the
+    /// delay.
     fn explain(&self, delay: &Delay, time: &str, advice: String) -> Result<(), OperateError> {
         let BySide {
             source,

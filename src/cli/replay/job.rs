@@ -1,4 +1,6 @@
-//! Runs the replay of one rescue topic, and shows its progress. Must not choose the rescue topics.
+//! One job of `truemirror replay`: sends the records of one rescue topic to the active cluster, and
+//! shows the progress. A *rescue topic* holds records that were saved from a standby before a
+//! repair removed them. The parent module selects the rescue topics.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -17,9 +19,10 @@ pub(super) struct Job<'c> {
     pub(super) config: &'c Config,
     pub(super) mirror: &'c Mirror,
     pub(super) rescue: RescueTopic,
-    /// The siblings that wait for their replay when the command begins.
+    /// The other rescue topics of the same topic that had not been replayed when the command
+    /// started.
     pub(super) unfinished_siblings: Vec<Place>,
-    /// The replay, or why there is none.
+    /// The replay to run, or the outcome if it is skipped or impossible.
     pub(super) replay: Result<Replay, Ending>,
 }
 
@@ -29,7 +32,7 @@ pub(super) enum Mode {
     Send,
 }
 
-/// Why a job ends before its rescue topic is complete.
+/// Why a job ended before its rescue topic was fully replayed.
 #[derive(Debug, thiserror::Error)]
 enum JobError {
     #[error(transparent)]
@@ -83,8 +86,9 @@ impl Job<'_> {
         self.show(&progress, prepared.send(outcome, &progress))
             .await?;
 
-        // The result comes after all jobs, and a kill can prevent it. No later call would find the
-        // keys of a complete rescue topic.
+        // Print concurrently written keys now. The final report comes only after all jobs, so a
+        // kill could prevent it, and no later run finds these keys once the rescue topic is
+        // complete.
         for raced in &outcome.raced_keys {
             let line = raced_line(raced);
             writeln!(io::stderr(), "{}: {line}", replay.route.target.topic)
@@ -96,7 +100,8 @@ impl Job<'_> {
         Ok(Ending::Replayed)
     }
 
-    /// Reads both clusters again, because a switch without a fence does not stop a replay.
+    /// Checks that the target cluster and the rescue topics are unchanged. A switch without a write
+    /// fence would not stop a replay.
     async fn confirm(&self, route: &Route) -> Result<(), JobError> {
         let clusters = Clusters::read(self.config, self.mirror).await?;
         let clusters = clusters.ok_or(JobError::RescueTopicsChanged)?;

@@ -1,5 +1,9 @@
-//! `truemirror replay`: chooses the rescue topics, asks for confirmation, and prints the result.
-//! Must not read or send records itself: `truemirror_rescue::replay` does.
+//! `truemirror replay`: sends the records in rescue topics to the active cluster. A *rescue topic*
+//! holds records that were saved from a standby before a repair removed them. Rescue topics of the
+//! same topic on the same cluster are *siblings*, and may contain the same records.
+//!
+//! This file selects the rescue topics, asks for confirmation and prints the result.
+//! `truemirror_rescue::replay` reads and sends the records.
 
 mod job;
 mod report;
@@ -108,8 +112,8 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
             return Err(ReplayCommandError::Declined);
         }
 
-        // The active cluster can have changed while the question was open. A rescue topic that has
-        // appeared meanwhile has no consent.
+        // The active cluster may have changed while the prompt was open. A rescue topic that has
+        // appeared since then was not confirmed, so it is skipped.
         let shown = std::mem::replace(&mut jobs, find_jobs(config, args).await?);
         jobs.retain(|job| {
             shown
@@ -139,7 +143,8 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     Ok(summary)
 }
 
-/// Exit code 0 would say that the active cluster has all records of the selected topics.
+/// Fails if the old cluster has late writes that are not in a rescue topic yet. Exit code 0 would
+/// claim that the active cluster has all records of the selected topics.
 async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), ReplayCommandError> {
     const NAMED_PARTITIONS: usize = 20;
     let selection = args.topics.selection();
@@ -159,7 +164,7 @@ async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), R
     Ok(())
 }
 
-/// The mirror of this name or with this pair, or all mirrors.
+/// The mirror that has this name or is paired with it. All mirrors if there is no name.
 fn mirrors<'c>(config: &'c Config, name: Option<&str>) -> Result<Vec<&'c Mirror>, UnknownMirror> {
     let has_this_pair = |mirror: &&Mirror| name.is_some() && mirror.pair.as_deref() == name;
     match config.mirrors.iter().find(has_this_pair) {
@@ -325,22 +330,22 @@ fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy
     matches.then_some(SelectedBy::Pattern)
 }
 
-/// Only rescue topics at the same cluster count. An equal record in a rescue topic at the other
-/// cluster was replayed to its old offset and lost again, so it must be sent once more.
+/// Only rescue topics on the same cluster count. An identical record in a rescue topic on the other
+/// cluster was replayed to its old offset and lost again, so it must be sent again.
 fn are_of_same_topic(one: &RescueTopic, other: &RescueTopic) -> bool {
     one.topic == other.topic && one.side == other.side && !one.place.is_same(&other.place)
 }
 
-/// The offsets in the old records of a recreated topic are unrelated to those of its other rescue
-/// topics.
+/// A rescue topic with the old records of a recreated topic has no siblings, because its offsets
+/// are unrelated to those of the other rescue topics.
 fn are_siblings(one: &RescueTopic, other: &RescueTopic, clusters: &Clusters<'_>) -> bool {
     are_of_same_topic(one, other)
         && !clusters.has_old_records(one)
         && !clusters.has_old_records(other)
 }
 
-/// A failure holds back the later rescue topics of its topic, so that the order stays. Other topics
-/// go on.
+/// Runs the jobs in order. After a failure, later rescue topics of the same topic are held back to
+/// preserve the record order. Other topics continue.
 async fn run_jobs(jobs: &[Job<'_>], mode: Mode) -> Vec<Row> {
     let mut failed_topics = BTreeSet::new();
     let mut rows = Vec::new();

@@ -1,4 +1,7 @@
-//! The result of `replay` as text and as JSON. Must not print.
+//! Formats the result of `truemirror replay` as text or JSON, and chooses its exit code. The
+//! command sends the records of *rescue topics*, which were saved from a standby before a repair
+//! removed them, to the active cluster. Each rescue topic gets a row with its counts, warnings and,
+//! once it is safe, the command that deletes it.
 
 use std::fmt::Write;
 use std::slice::from_ref;
@@ -13,7 +16,7 @@ use truemirror_terminal::output::{counted, to_json};
 
 use crate::exit;
 
-/// truemirror cannot detect either case, so this is the one warning of every replay.
+/// truemirror cannot detect either case, so every replay prints this warning.
 const DUPLICATES: &str = "consumers will see a record twice if its producer resent it, or if a \
                           replay is interrupted and they do not use read_committed.";
 
@@ -40,7 +43,8 @@ pub(super) struct Row {
     pub(super) active: Option<Arc<str>>,
     pub(super) ending: Ending,
     pub(super) outcome: ReplaySummary,
-    /// Their replays need this rescue topic to find the records that were rescued twice.
+    /// The unreplayed rescue topics of the same topic. Their replays need this one to detect
+    /// records that were rescued twice.
     pub(super) unfinished_siblings: Vec<Place>,
 }
 
@@ -52,7 +56,8 @@ impl Row {
         )
     }
 
-    /// The journal does not say why an earlier call has left a record out.
+    /// Whether this run sent the rescue topic from its start and skipped no superseded value. The
+    /// replay journal does not record why an earlier run skipped a record.
     fn is_known_to_be_sent_whole(&self) -> bool {
         let outcome = &self.outcome;
         self.ending == Ending::Replayed && outcome.done_before == 0 && outcome.superseded == 0
@@ -233,7 +238,7 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
     }
 }
 
-/// Leaves out the `confirmed` warnings, which the question has shown.
+/// Omits the `confirmed` warnings, which the confirmation prompt has already shown.
 pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
     if rows.is_empty() {
         return "There are no rescue topics to replay.\n".to_owned();

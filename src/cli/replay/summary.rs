@@ -1,4 +1,5 @@
-//! The whole replay in a few words, for the log. Must not have a key or a value.
+//! A one-line summary of `truemirror replay`, which sends saved records back to the active cluster,
+//! for the daemon's log. It has only counts and topic names, never a record's key or value.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use truemirror_wire::mirror_rpc::CommandResult;
 use super::report::{Ending, Row, exit_code};
 use crate::exit;
 
-/// The most topics that a summary names.
+/// The maximum number of topics listed in a summary.
 const NAMED_TOPICS: usize = 5;
 
 pub(crate) struct Summary {

@@ -1,4 +1,5 @@
-//! The JSON of `verify --json`. Must not compute: every number comes from the report.
+//! The output of `truemirror verify --json`: the result of comparing both clusters record by
+//! record, for each mirror and partition. Every number is taken unchanged from the report.
 
 use serde::Serialize;
 use truemirror_terminal::output::to_json;

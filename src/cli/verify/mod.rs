@@ -1,5 +1,6 @@
-//! `truemirror verify`: runs the comparison and prints progress and result. Must not compare
-//! records itself, nor change a cluster.
+//! `truemirror verify`: compares the mirrored topics on both clusters record by record, and prints
+//! the progress and the result. This file selects the topics and directions; `truemirror_verify`
+//! does the comparison. The command changes nothing on either cluster.
 
 mod json;
 mod text;
@@ -54,13 +55,13 @@ pub enum VerifyCommandError {
     /// The configuration does not have the mirror.
     #[error(transparent)]
     UnknownMirror(#[from] UnknownMirror),
-    /// A bad address. Unreachable, because the configuration checks addresses.
+    /// An invalid address. This cannot happen, because the configuration validates addresses.
     #[error("bad bootstrap server")]
     Address(#[from] BadAddress),
     /// A cluster does not respond.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The source is another cluster than configured.
+    /// The source's cluster ID differs from the configured one.
     #[error("mirror {mirror}: the source is cluster {found}, mirror.source.cluster_id is {wanted}")]
     AnotherSource {
         /// The mirror.
@@ -99,8 +100,8 @@ struct Verified<'a> {
     report: VerifyReport,
 }
 
-/// Compares the mirrors and prints the result on standard output, progress on standard error. True
-/// if all is equal.
+/// Compares the mirrors. Prints the result on standard output and the progress on standard error.
+/// Returns true if all records are equal.
 ///
 /// # Errors
 /// See [`VerifyCommandError`].
@@ -125,7 +126,7 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
     Ok(results.iter().all(|verified| verified.report.is_equal()))
 }
 
-/// A pair has a result for each direction in which it copies topics.
+/// Verifies one mirror. A pair has a result for each direction in which it mirrors topics.
 async fn verify_mirror<'m>(
     config: &Config,
     mirror: &'m Mirror,
@@ -223,7 +224,8 @@ async fn verify_mirror<'m>(
     Ok(results)
 }
 
-/// One mirror, with the state topics of its destination and of its source.
+/// One direction to verify, with the state topics of its destination (`here`) and its source
+/// (`there`).
 struct Direction<'m, 'c> {
     mirror: &'m str,
     clusters: BySide<&'c Cluster>,
@@ -258,7 +260,7 @@ impl Direction<'_, '_> {
             PartitionHistory {
                 common,
                 compacted_below: notes.compacted_below(partition.partition, common),
-                // A later mirror may have copied beyond the switch.
+                // A later mirror may have replicated records beyond the switch.
                 switched_at: common
                     .stopped_end()
                     .and_then(|_| self.here.switched_at(earlier.mirror, partition, ids)),
@@ -283,7 +285,7 @@ impl Direction<'_, '_> {
     }
 }
 
-/// The state topic of a cluster, which has the history of the topics.
+/// Reads a cluster's state topic, in which truemirror records the history of the mirrored topics.
 async fn states(config: &Config, cluster: &Cluster) -> Result<Option<ReadModel>, ClusterError> {
     let timeout = config.destination.connection.request_timeout;
     let listed = Listed::list(cluster, Topics::All, timeout).await?;

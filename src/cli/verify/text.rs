@@ -1,5 +1,5 @@
-//! The result of `verify` as text: a table, the differences, and a summary. Must not compute more
-//! than sums.
+//! The text output of `truemirror verify`, which compares both clusters record by record: a table
+//! of partitions, the details of each difference, and a summary line.
 
 use comfy_table::ContentArrangement;
 use indicatif::{DecimalBytes, HumanCount};
@@ -11,7 +11,7 @@ use super::Verified;
 /// Tables with more rows leave out equal partitions.
 const MOST_ROWS_WITH_EQUAL: usize = 30;
 
-/// Maximum of rows and of explained partitions.
+/// The maximum number of partitions shown, in the table and in the details.
 const MOST_ROWS: usize = 100;
 
 /// The whole result, with a final line feed.
@@ -37,7 +37,7 @@ pub(super) fn table(verified: &Verified<'_>) -> String {
     out + &lines.join("\n")
 }
 
-/// The partitions that get a row, the gravest first.
+/// The partitions that get a row, most severe first.
 fn shown_partitions(report: &VerifyReport) -> Vec<&PartitionReport> {
     let mut rows: Vec<&PartitionReport> = report.partitions.iter().collect();
     // A stable sort keeps the order of topics within a class.
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn few_equal_partitions_are_all_shown_and_many_are_one_line() {
+    fn a_few_equal_partitions_are_listed_but_many_get_only_the_summary() {
         let few = shown((0..3).map(|at| part(at, 0, Outcome::Equal)).collect());
         assert_eq!(few.lines().count(), 6, "{few}");
         assert!(
