@@ -1,4 +1,6 @@
-//! The user of a connection, and which calls this user may make. Must not log anybody in.
+//! Identifies the user of a connection to truemirror's listener, and looks up that user's roles,
+//! which decide what requests are allowed. The users come from a file that can change at any time.
+//! Authentication itself is in `login`.
 
 use std::sync::Arc;
 
@@ -7,7 +9,7 @@ use truemirror_security::{Roles, TlsServer, User, Users, Watched};
 /// How the listener is secured.
 #[derive(Clone, Debug, Default)]
 pub struct ListenerSecurity {
-    /// TLS; `None`: the listener speaks without it.
+    /// The TLS settings; `None` for plaintext.
     pub tls: Option<TlsServer>,
     /// The users who may authenticate with a password or a certificate. `None` disables
     /// authentication.
@@ -44,7 +46,7 @@ impl Access {
         Self::of(name, users).filter(|access| !access.has_password())
     }
 
-    /// True for a user who logs in with a password.
+    /// True for a user who authenticates with a password.
     pub(super) fn has_password(&self) -> bool {
         match self {
             Self::Anybody => false,

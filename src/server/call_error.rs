@@ -1,4 +1,5 @@
-//! The error of a mirror call or of one of its topics, and the responses that carry it.
+//! The error that the listener returns for a mirror request (KIP-1279), either for the whole
+//! request or for one of its topics, and the helpers that put it into a response.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use truemirror_domain::shard::Refusal;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorResponse, MirrorTopicResult, TopicsResponse};
 
-/// Why a call fails, as a whole or for one topic.
+/// Why a request failed, as a whole or for one topic.
 #[derive(Clone, Debug)]
 pub(super) struct CallError {
     pub(super) code: ErrorCode,
@@ -58,8 +59,8 @@ pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), CallError>) -> Mi
     }
 }
 
-/// Makes the response of a changing call: an error of the whole call, or one result for each topic.
-/// The first error of a topic also stands at the top, as in KIP-1279's prototype.
+/// Builds the response to a change request: an error for the whole request, or one result for each
+/// topic. The first topic error is repeated at the top level, as in KIP-1279's prototype.
 pub(super) fn topic_response<R: TopicsResponse>(
     outcome: Result<Vec<MirrorTopicResult>, CallError>,
 ) -> R {

@@ -1,4 +1,6 @@
-//! Sums up the response to a changing call for the log. Must not log.
+//! Summarizes the response to an operator's change request, such as a pause or a switch, into the
+//! fields of a log line: the result, and the accepted and rejected topics. `command_log` writes the
+//! line.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::switch_record::SwitchResult;
 
-/// The most topics that a field names.
+/// The maximum number of topics listed in a field.
 const NAMED_TOPICS: usize = 5;
 
 /// The fields of a log line that come from the response.
@@ -45,7 +47,7 @@ impl CallOutcome {
     pub(super) fn of<R: MirrorRequest<Response: MirrorResponse>>(response: &R::Response) -> Self {
         let code = response.error_code();
         let outcome = match R::results(response) {
-            // The code of such a response only repeats the first error of a topic.
+            // In this case, the top-level code only repeats the first topic error.
             ChangeResults::Topics(topics @ [_, ..]) => Self::of_topics(topics, code),
             _ if !code.is_none() => Self::new(CommandResult::of_error(code)),
             ChangeResults::Topics(_) => Self::new(CommandResult::NothingToDo),
@@ -98,14 +100,14 @@ impl CallOutcome {
     }
 }
 
-/// `None` without a name, so that the line has no such field.
+/// A sorted, abridged list. `None` if there are no names, so that the log line omits the field.
 pub(super) fn listed(names: impl Iterator<Item: AsRef<str> + Ord>) -> Option<String> {
     let mut names = Vec::from_iter(names);
     names.sort();
     (!names.is_empty()).then(|| abridged(&names, NAMED_TOPICS))
 }
 
-/// The value of the field and of the label `error`.
+/// The value of `error`, both as a log field and as a metric label.
 pub(super) fn error_label(code: ErrorCode) -> &'static str {
     code.mirror_name().unwrap_or("unknown")
 }

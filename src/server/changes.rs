@@ -1,5 +1,7 @@
-//! Passes a change of the desired state of topics to the coordinator of their mirror. Must not
-//! decide: `domain::shard` does.
+//! Shared code for the requests that change the desired state of topics, such as start, pause and
+//! resume. It passes the change to the mirror's coordinator, the process that writes the mirror's
+//! state, and returns a result for each topic. `domain::shard` decides whether the change is
+//! allowed.
 
 use std::sync::Arc;
 
@@ -64,7 +66,7 @@ impl MirrorService {
         Ok(results)
     }
 
-    /// Handles a request that names its topics one by one.
+    /// Handles a request that lists its topics by name.
     pub(super) async fn change_named<R: ForMirror>(
         &self,
         request: &R,
@@ -85,8 +87,8 @@ impl MirrorService {
         topic_response(self.change(request, names, |_| false, change).await)
     }
 
-    /// True if another mirror, or a deleted one, has stopped the topic, and this mirror has not
-    /// begun with it.
+    /// True if another mirror, possibly a deleted one, has stopped the topic, and this mirror has
+    /// not started mirroring it.
     pub(super) fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let standing = self.states.model().topic_claims(mirror, topic).standing();
         matches!(standing, Standing::Refused(TopicObstacle::StoppedBy(_)))

@@ -1,9 +1,9 @@
-//! Logs the calls of operators. Each call has a line, and one line of each command has the field
-//! `command`. It is in the process that the operator has called, which alone knows the caller. Must
-//! not handle a call.
+//! The audit log of operator commands. One command may send several requests. Each request gets a
+//! log line, but exactly one line per command has the field `command`. That line is written by the
+//! process that the operator connected to, because only it knows the caller.
 //!
-//! The texts of a caller are string fields, which both formats of the log quote and escape. No line
-//! has the field `topic`, because the log shortens bursts of such lines.
+//! Texts from the caller are logged as string fields, which both log formats quote and escape. No
+//! line has a `topic` field, because the log suppresses bursts of such lines.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +19,7 @@ use truemirror_wire::mirror_rpc::{
 use super::access::Access;
 use super::call_outcome::{CallOutcome, error_label};
 
-/// The most characters of a name and of another text of a caller.
+/// The maximum length, in characters, of a name and of any other text from a caller.
 const NAME_CHARS: usize = 64;
 const TEXT_CHARS: usize = 250;
 
@@ -27,16 +27,18 @@ const TEXT_CHARS: usize = 250;
 pub(super) struct CommandLog {
     site: Option<Arc<str>>,
     peer: SocketAddr,
-    /// A call that the command line may repeat. Only the next call, or the end of the connection,
-    /// tells whether its error was the result of the command.
+    /// A request that the command line may retry. Only the next request, or the end of the
+    /// connection, shows whether its error was the command's final result.
     last_attempt: Mutex<Option<CallLine>>,
 }
 
-/// A call that is not the command itself.
+/// A request that is only one step of a command. Its line has the field `step` instead of
+/// `command`.
 #[derive(Clone, Copy)]
 enum Step {
     Forwarded,
-    /// The command line reports a whole dry run at its end, and a question leads to a further call.
+    /// A dry run. The command line reports `--dry-run` itself when it ends, and a confirmation
+    /// prompt is followed by the real request.
     Preview,
     Retried,
     AbandonSource,
@@ -53,8 +55,8 @@ impl Step {
     }
 }
 
-/// The line of one call. Dropping it writes it, because a call whose caller leaves is dropped in
-/// the middle, and can have changed something by then.
+/// The log line of one request, written when it is dropped. If the caller disconnects, the request
+/// is cancelled midway but may already have changed something, so it must still be logged.
 pub(super) struct CallLine {
     site: Option<Arc<str>>,
     peer: SocketAddr,
@@ -101,7 +103,7 @@ impl CommandLog {
             None
         };
 
-        // Filters know the client id without the name.
+        // Log the client ID without the command name, because log filters match on that form.
         let client_id = typed.map_or(client_id, |_| Some(COMMAND_CLIENT_ID));
         CallLine {
             site: self.site.clone(),
@@ -120,13 +122,15 @@ impl CommandLog {
         let is_retriable = outcome.code.is_some_and(ErrorCode::is_of_coordinator);
         line.outcome = outcome;
 
-        // Another program can keep its connection for long, so its lines do not wait.
+        // Other programs may keep their connection open for a long time, so their lines are not
+        // delayed.
         if is_retriable && line.client_id.as_deref() == Some(COMMAND_CLIENT_ID) {
             self.replace_last_attempt(Some(line));
         }
     }
 
-    /// The process has seen nothing of this command, so its line has another message.
+    /// Logs a command that its caller has reported. The process has seen no request for it, so the
+    /// line has a different message.
     pub(super) fn report(&self, access: &Access, report: &ReportCommandRequest) {
         info!(
             command = shortened(&report.command, NAME_CHARS),

@@ -1,9 +1,10 @@
-//! Serves one connection: works on several requests at a time, sends the responses in the order of
-//! the requests, and waits for nothing without a deadline. Must not know the content of a request.
+//! Serves one connection to truemirror's listener, which speaks the Kafka protocol. It processes
+//! several requests at a time, sends the responses in request order, and has a deadline for every
+//! wait. `dispatch` interprets the requests.
 //!
-//! One task does all of this. The memory that a peer can use is bounded: requests in flight by
-//! number and by bytes, and one frame that is arriving. At the bound nothing more is read, so the
-//! peer has to wait.
+//! A single task does all of this. A peer's memory use is bounded: the requests in flight are
+//! limited by number and by bytes, plus one frame that is still arriving. At the limit, nothing
+//! more is read, so the peer has to wait.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -39,25 +40,25 @@ pub(super) struct Connection<S> {
     pub(super) stop: CancellationToken,
 }
 
-/// Why a connection takes no further request.
+/// Why a connection accepts no more requests.
 #[derive(Debug)]
 enum CloseReason {
     /// The stream has ended or is broken.
     Gone,
     /// The peer has sent nothing for the idle timeout.
     Idle,
-    /// The listener stops.
+    /// The listener is shutting down.
     Stopped,
     /// A response cannot be encoded.
     Unanswerable,
-    /// The peer has broken a rule or missed a deadline.
+    /// The peer has violated the protocol or missed a deadline.
     Rejected(ConnectionError),
 }
 
 /// The response to a request.
 struct Answer {
     frame: ResponseFrame,
-    /// The size of the request, which counts against the peer until now.
+    /// The size of the request, which counts against the peer's limit until the response is ready.
     request_bytes: usize,
 }
 
@@ -125,11 +126,11 @@ impl<S: Service> Connection<S> {
 /// The largest frame allowed before authentication. It has room for a SCRAM message.
 const LOGIN_FRAME_BYTES: usize = 64 * 1024;
 
-/// The response to a failed login waits this long, which slows down password guessing (Kafka's
-/// `connection.failed.authentication.delay.ms`).
+/// The response to a failed authentication is delayed this long, which slows down password guessing
+/// (like Kafka's `connection.failed.authentication.delay.ms`).
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs the login until it succeeds or fails.
+/// Runs the SASL exchange until it succeeds or fails.
 async fn log_in(
     mut login: Login,
     frames: &mut FrameReader<impl AsyncRead + Unpin>,
@@ -171,19 +172,19 @@ struct Exchange<R, W> {
     held_bytes: usize,
     /// The number of requests so far.
     requests: u64,
-    /// Since when there is nothing to do.
+    /// When the connection became idle.
     quiet_since: Instant,
-    /// Since when the first frame of `unsent` is being sent.
+    /// When sending of the first frame in `unsent` began.
     sending_since: Instant,
-    /// True if the last wait for an event has read from the peer.
+    /// Whether the last wait for an event included reading from the peer.
     was_taking: bool,
 }
 
 /// The progress of one write.
 enum Sent {
-    /// So many bytes of the first frame.
+    /// This many bytes of the first frame were written.
     Bytes(usize),
-    /// The whole first frame.
+    /// The whole first frame was written and flushed.
     Frame,
 }
 
@@ -336,8 +337,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         self.quiet_since = self.sending_since;
     }
 
-    /// Closes the connection without losing the last responses. A socket that is closed with unread
-    /// bytes is reset, and the reset removes them.
+    /// Closes the connection without losing the last responses. Closing a socket with unread bytes
+    /// resets the connection, which would discard them.
     async fn close(self, options: &ListenerOptions) {
         const READ_OVER_BYTES: u64 = 64 * 1024;
         let Self {

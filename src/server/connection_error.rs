@@ -1,5 +1,6 @@
-//! Why the listener closes a connection. Counts every error, and logs repeated ones once. Must not
-//! close anything.
+//! The reasons why truemirror's listener closes a connection, and how they are reported. Every
+//! error is counted in a metric, but repeated errors are logged only once a minute, so that a
+//! misbehaving client cannot flood the log.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +23,7 @@ pub(super) enum ConnectionError {
     /// A frame length above the limit.
     #[error(transparent)]
     Oversized(#[from] FrameLengthError),
-    /// A TLS handshake.
+    /// A TLS handshake on a plaintext listener.
     #[error(
         "this looks like TLS, but the listener does not use TLS; set security.protocol=PLAINTEXT \
          on the client"
@@ -34,7 +35,7 @@ pub(super) enum ConnectionError {
          served at http.bind"
     )]
     Http,
-    /// Another protocol than TLS, or a handshake that failed.
+    /// A protocol other than TLS, or a failed handshake.
     #[error("TLS connection failed: {0}; the listener requires TLS ([listener.tls])")]
     TlsHandshake(TlsError),
     /// A TLS handshake that takes too long.
@@ -55,7 +56,7 @@ pub(super) enum ConnectionError {
     /// Authentication timed out.
     #[error("authentication did not complete within {after:?}")]
     SlowLogin { after: Duration },
-    /// A user who is gone.
+    /// A user who was removed or changed after authenticating.
     #[error("user {user:?} was removed from the users file, or its roles or password have changed")]
     UserChanged { user: String },
     /// A response of ours that the requested version cannot express.
@@ -64,13 +65,13 @@ pub(super) enum ConnectionError {
     /// A request header that cannot be read.
     #[error("cannot parse the request header: {0}")]
     Header(DecodeError),
-    /// A call that is not offered.
+    /// An unsupported API.
     #[error(
         "api key {api_key} version {version} is not supported; this is not a Kafka broker, so \
          connect clients to a cluster instead"
     )]
     UnknownApi { api_key: i16, version: i16 },
-    /// A version that is not offered.
+    /// An unsupported version.
     #[error("{api} ({api_key}) version {version} is not supported")]
     UnsupportedVersion {
         api: &'static str,
@@ -143,7 +144,7 @@ impl ConnectionError {
         }
     }
 
-    /// Key and version of the call, if they are known.
+    /// The API key and version of the request, if they are known.
     const fn call(&self) -> Option<(i16, i16)> {
         match self {
             Self::UnknownApi { api_key, version }
@@ -194,7 +195,8 @@ impl ErrorLog {
     /// Errors of the same kind are logged once in this time.
     const PAUSE: Duration = Duration::from_secs(60);
 
-    /// Most kinds that are logged in this time: a peer can invent api keys without end.
+    /// The maximum number of kinds logged in this time, since a peer can make up any number of API
+    /// keys.
     const MOST: usize = 256;
 
     pub(super) fn new(metrics: Metrics) -> Self {

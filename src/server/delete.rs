@@ -1,5 +1,6 @@
-//! Handles the deletion of a mirror. Must not decide whether its topics allow it: `domain::shard`
-//! does.
+//! Handles the request to delete a mirror. It is rejected while a write fence, the ACL that a
+//! switch sets to block producers, remains on a reachable source. `domain::shard` decides whether
+//! the states of the mirror's topics allow the deletion.
 
 use std::sync::Arc;
 

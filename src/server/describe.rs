@@ -1,5 +1,6 @@
-//! This process's view of mirrors and partitions, as DescribeClusterMirrors shows it. Must not send
-//! requests.
+//! Builds the response to DescribeClusterMirrors (KIP-1279), from which `truemirror describe` shows
+//! the state of every partition. It combines what the state topic records with the live status of
+//! the partitions that this process owns. It sends no requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +25,12 @@ use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
 
-/// The reason of a topic whose old copy is still to be replaced.
+/// The reason shown for a recreated source topic whose old copy has not been replaced yet.
 const RECREATED: &str = "the topic was deleted and created again on the source, and the \
                          destination still has the old records";
 const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
 
-/// The reason of a topic that a stop has added.
+/// The reason shown for a new source topic that a stop mirrors first.
 const ADDING: &str = "mirroring this new source topic before stopping it";
 
 type PartitionsByTopic = BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>>;
@@ -206,7 +207,8 @@ impl MirrorService {
         partitions
     }
 
-    /// Partition 0, which every topic has, stands for a recreated topic.
+    /// Describes a topic that was recreated on the source. Partition 0, which every topic has,
+    /// represents it.
     fn describe_recreated_topic(
         &self,
         mirror: &Arc<str>,
@@ -238,7 +240,8 @@ impl MirrorService {
     }
 }
 
-/// Also completes the commands in the reason of each partition.
+/// Groups the partitions by topic, and adds the mirror and topic to any command suggested in their
+/// reasons.
 fn group_by_topic(
     mirror: &str,
     partitions: BTreeMap<TopicPartition, DescribedMirrorPartition>,
@@ -276,8 +279,8 @@ fn add_stopping_topics(topics: &mut PartitionsByTopic, records: &BTreeMap<Arc<st
     }
 }
 
-/// The write fence at a mirror's source, in words. `status` is absent if the mirror is not
-/// configured, and then its source is unknown.
+/// A description of the write fence on a mirror's source. `status` is absent if the mirror is not
+/// configured, in which case its source is unknown.
 pub(super) fn describe_write_fence(
     status: Option<&MirrorStatus>,
     topics: &BTreeMap<Arc<str>, TopicValue>,

@@ -1,5 +1,6 @@
-//! Turns a request frame into the future of its response frame. Says which calls are offered, in
-//! which versions, and how long each may take. Must not know sockets, or what a call does.
+//! Routes the requests that arrive at truemirror's listener: decodes a frame, checks the user's
+//! role, calls the matching `Service` method with a timeout, and encodes the response. It also
+//! defines the APIs and versions that ApiVersions advertises. Sockets are handled in `connection`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,8 +41,8 @@ pub(super) struct Dispatch<S> {
 
 macro_rules! calls {
     ($($method:ident $request:ident,)+) => {
-        /// All offered calls, by rising keys. Ordinary clients need other calls, so they see at
-        /// once that this is no broker.
+        /// All supported APIs, in key order. Ordinary Kafka clients need other APIs, so they see
+        /// immediately that this is not a broker.
         fn offered_calls(has_login: bool) -> Vec<ApiVersion> {
             let mut offered = vec![
                 ApiVersion::of::<ApiVersionsRequest>(),
@@ -175,7 +176,7 @@ pub(super) fn answer_api_versions(
 }
 
 impl<S: Service> Dispatch<S> {
-    /// The response to a request that the user of this connection may not make.
+    /// An authorization error if the connection's user may not make this request; otherwise `None`.
     fn refusal<R: MirrorRequest<Response: MirrorResponse>>(
         &self,
         request: &R,
@@ -273,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_mirror_calls_and_api_versions_are_offered() {
+    fn only_the_mirror_apis_and_api_versions_are_advertised() {
         let offered = offered_calls(false);
         let keys: Vec<i16> = offered.iter().map(|range| range.api_key).collect();
         assert_eq!(

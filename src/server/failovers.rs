@@ -1,4 +1,7 @@
-//! The ways into a stop or a switch, and their guards. Must not judge readiness: the verdict does.
+//! The listener's entry points for moving topics to the destination: a failover (StopMirrorTopics),
+//! a switch, `--abandon-source`, and the query for failover results. A switch starts only if the
+//! mirror's *verdict*, its current readiness report, has no blocker. The verdict itself is computed
+//! elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,17 +21,19 @@ use super::call_error::{CallError, topic_response};
 use super::changes::parse_patterns;
 use super::mirror_service::MirrorService;
 
-/// How long a call for the results of stops waits for the state topic. The command repeats it.
+/// How long a request for failover results waits to catch up with the state topic. The command
+/// retries it.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MirrorService {
-    /// Handles StopMirrorTopics at the coordinator of the mirror. A switch by this call has no
-    /// verdict in the daemon: only commands of older versions and other processes send it.
+    /// Handles StopMirrorTopics at the mirror's coordinator. A switch requested this way skips the
+    /// daemon's readiness check: only older versions of the command and other processes send it.
     pub(super) async fn stop_or_switch(
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
-        // The error is retriable, so the command waits until the work has moved.
+        // The error is retriable, so the command waits until another process has taken over the
+        // work.
         if !request.dry_run
             && let Some(sources) = &self.sources
             && let Some(obstacle) = sources.blocked_stop(&request.mirror_name)
@@ -53,7 +58,7 @@ impl MirrorService {
         }
     }
 
-    /// Begins a switch only if the verdict of this moment has no obstacle.
+    /// Starts a switch only if the current verdict has no blocker.
     pub(super) async fn guarded_switch(
         &self,
         request: BeginSwitchRequest,
@@ -91,7 +96,8 @@ impl MirrorService {
             return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
         }
 
-        // A running switch waives all obstacles, so such a verdict must not begin the next one.
+        // The verdict ignores all blockers while a switch is running, so it must not start the next
+        // one.
         let response = self
             .stop_or_switch(StopMirrorTopicsRequest {
                 mirror_name: Arc::clone(mirror),
@@ -116,7 +122,8 @@ impl MirrorService {
         })
     }
 
-    /// Only a process that has the mirror in its configuration can make the verdict.
+    /// Forwards the switch to the coordinator. Only a process that has the mirror in its
+    /// configuration can compute the verdict.
     async fn switch_at_coordinator(
         &self,
         request: BeginSwitchRequest,
@@ -163,7 +170,7 @@ impl MirrorService {
     ) -> Result<DescribeStopsResponse, CallError> {
         self.check_mirror_exists(mirror)?;
 
-        // An outdated view can still have the result of an earlier stop, with a lower loss.
+        // A stale view may still have the result of an earlier stop, with a lower loss.
         if !self.states.read_to_end(READ_TIMEOUT).await {
             let message = "the process has not read the latest records of the state topic yet";
             return Err(CallError::new(

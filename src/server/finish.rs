@@ -1,5 +1,6 @@
-//! Handles `finish`: records it if the verdict of this moment has no blocker. Must not wind a topic
-//! down: `sync::finishing` does.
+//! Handles the request of `truemirror finish`, which ends mirroring permanently. It checks for
+//! blockers and, if there are none, records the finish in the state topic. `sync::finishing` then
+//! winds the topics down.
 
 use truemirror_domain::shard::Refusal;
 use truemirror_readiness::finish::FinishScope;

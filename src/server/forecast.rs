@@ -1,5 +1,6 @@
-//! Reports what a failover would lose if the source died now. Must not send requests: the source of
-//! forecasts does.
+//! Provides the *forecast* in a DescribeClusterMirrors response: what a failover would lose if the
+//! source went down now. A callback computes the forecast; this file converts it to the wire
+//! format.
 
 use std::fmt;
 use std::sync::Arc;
@@ -53,8 +54,9 @@ fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecas
         Err(reason) => (Vec::new(), Some(reason.into())),
     };
 
-    // The response has no value for an unknown upper bound, and a command would overlook the
-    // missing entry of a new partition. Without any entry, each version calls the loss unknown.
+    // The response cannot express an unknown upper bound, and a command would not notice that the
+    // entry of a new partition is missing. So send no entries at all, which every version treats as
+    // an unknown loss.
     let losses = forecast.partitions.into_iter();
     let partitions: Option<Vec<_>> = losses
         .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))

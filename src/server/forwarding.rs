@@ -1,4 +1,9 @@
-//! Forwards the request of an operator to the process that coordinates its mirror.
+//! Forwards an operator's request to the mirror's coordinator, the process that writes the mirror's
+//! state. Operators can therefore connect to any truemirror process (also called a sidecar).
+//!
+//! A request's *validation offset* is the state topic offset against which its sender checked it,
+//! or negative if it was not checked. A special value marks a forwarded request, so that it is
+//! never forwarded twice.
 
 use std::sync::Arc;
 
@@ -12,12 +17,11 @@ use truemirror_wire::schema::Request;
 use super::call_error::CallError;
 use super::mirror_service::MirrorService;
 
-/// The validation offset of a request that another sidecar has forwarded without a check of its
-/// own.
+/// The validation offset of a request that another process has forwarded without checking it.
 const FORWARDED: i64 = i64::MAX;
 
-/// The offset at which the sender has checked the request. An operator names none, and means the
-/// topic as it is now.
+/// The offset at which the sender checked the request. An operator gives none, which means the
+/// current state.
 pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
     Some(request.validation_offset()).filter(|seen| (0..FORWARDED).contains(seen))
 }
@@ -64,7 +68,7 @@ for_mirror! {
 }
 
 impl MirrorService {
-    /// Forwards the request if another sidecar coordinates the mirror, and returns its response. A
+    /// Forwards the request if another process coordinates the mirror, and returns its response. A
     /// request with an offset is not forwarded: either it was forwarded before, or its sender has
     /// checked it against the state up to this offset.
     pub(super) async fn forward<R: ForMirror>(&self, request: &R) -> Option<R::Response>

@@ -1,5 +1,6 @@
-//! Reads frames from a stream of bytes. Must not decode a frame's content. Must never reserve as
-//! much memory as a length field claims.
+//! Splits a byte stream into the length-prefixed frames of the Kafka protocol, without decoding
+//! them. The buffer grows only as bytes arrive, so a peer cannot make the listener allocate memory
+//! by announcing a large frame.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -8,10 +9,12 @@ use truemirror_wire::frame::{LENGTH_BYTES, checked_length};
 
 use super::connection_error::ConnectionError;
 
-/// Least bytes to reserve before a read, so that one read can take several small requests.
+/// The minimum number of bytes to reserve before a read, so that one read can take several small
+/// requests.
 const LEAST_RESERVED_BYTES: usize = 4 * 1024;
 
-/// Most bytes to reserve beyond those that have arrived, whatever a length field says.
+/// The maximum number of bytes to reserve beyond those that have arrived, whatever the length field
+/// says.
 const RESERVED_BYTES: usize = 16 * 1024;
 
 /// Why there is no further frame.
@@ -20,7 +23,7 @@ pub(super) enum ReadEnd {
     /// The stream ended or broke.
     #[error("the peer has disconnected")]
     Gone,
-    /// The bytes are no frame.
+    /// The bytes are not a valid frame.
     #[error(transparent)]
     Rejected(#[from] ConnectionError),
 }
@@ -58,7 +61,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.max_frame_bytes = max_frame_bytes;
     }
 
-    /// Since when a frame is arriving that is not complete yet.
+    /// When the current, incomplete frame began to arrive.
     pub(super) const fn begun(&self) -> Option<Instant> {
         self.begun
     }
@@ -168,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_are_the_same_in_pieces_of_any_size() {
+    async fn frames_are_reassembled_from_reads_of_any_size() {
         let bytes = b"\0\0\0\x03abc\0\0\0\0\0\0\0\x0a0123456789\0\0\0\x02x";
         for step in 1..=bytes.len() {
             let (frames, end) = read(bytes, step).await;
@@ -182,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_above_the_limit_ends_the_reading_at_once() {
+    async fn an_invalid_frame_length_is_rejected_immediately() {
         for (bytes, end) in [
             (
                 &b"\0\0\0\x01a\0\0\0\x0b"[..],
@@ -195,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_begun_frame_reserves_little() {
+    async fn a_large_announced_length_reserves_little_memory() {
         let mut reader = FrameReader::new(&b"\0\x0f\xff\xff"[..], 1 << 20);
         assert!(reader.next().await.is_err());
         assert!(reader.buffer.capacity() < 4 * RESERVED_BYTES);

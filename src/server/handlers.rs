@@ -1,5 +1,7 @@
-//! Handles the mirror calls: passes state changes to the coordinators, and describes the mirrors.
-//! Must not know sockets. Must not decide about a change: `domain::shard` does.
+//! Implements `Service` for the daemon, with one handler for each mirror request (KIP-1279 and
+//! truemirror's own). Most handlers delegate to a sibling module. State changes go to the
+//! coordinator, the process that writes that part of the state topic, where `domain::shard` decides
+//! whether they are allowed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -312,7 +314,7 @@ impl Service for MirrorService {
             }
         }
 
-        // All topics at once: each call waits for an append.
+        // Write all topics at once, because each call waits for an append.
         let responses = self.states.write_here_as(generation, writes).await;
 
         // The responses have the order of the writes.
@@ -351,7 +353,7 @@ mod tests {
     use crate::{ConfiguredMirror, Forecasts};
 
     #[tokio::test]
-    async fn a_deleted_mirror_is_not_listed_although_the_process_has_it() {
+    async fn a_deleted_mirror_is_not_listed_even_if_it_is_still_configured() {
         let record = |name: &str, value| StateRecord {
             key: StateKey::Mirror {
                 mirror: name.into(),

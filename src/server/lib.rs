@@ -1,8 +1,9 @@
-//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must
-//! not implement a call: a [`Service`] does.
+//! The listener: the port on which a truemirror process serves operators' commands and other
+//! truemirror processes. It speaks the Kafka protocol, with the mirror requests of KIP-1279. This
+//! file accepts connections and sets up TLS; a [`Service`] implements the requests.
 //!
-//! The listener is no Kafka broker. Its first response shows an ordinary client that no call it
-//! needs is offered. The client's next request closes the connection.
+//! The listener is not a Kafka broker. Its ApiVersions response shows an ordinary client that none
+//! of the APIs it needs are supported, and the client's next request closes the connection.
 
 mod access;
 mod call_error;
@@ -58,26 +59,27 @@ pub use self::mirror_service::{
 pub use self::service::Service;
 use self::users_watch::watch_users;
 
-/// The bounds of the listener.
+/// The limits and timeouts of the listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerOptions {
-    /// Most connections at the same time; one address gets at most half of them. A further
-    /// connection replaces the oldest idle connection, or is closed at once if none is idle.
+    /// The maximum number of connections, of which one address may use half. Beyond that, a new
+    /// connection replaces the oldest idle one, or is closed immediately if none is idle.
     pub connections: usize,
     /// The largest request frame in bytes. Also the bytes of requests that one connection may have
     /// in progress.
     pub request_max_bytes: usize,
     /// Requests that one connection may have in progress; further ones are not read.
     pub max_in_flight: usize,
-    /// From the first byte of a request to its last, and from the connection to the first request.
+    /// The timeout from the first byte of a request to its last, and from connecting to the first
+    /// request.
     pub frame_timeout: Duration,
     /// The timeout for the TLS handshake, and then again for authentication.
     pub login_timeout: Duration,
-    /// Silence between two requests.
+    /// How long a connection may be idle between two requests.
     pub idle_timeout: Duration,
-    /// From a request to its response; then the response is REQUEST_TIMED_OUT.
+    /// The timeout for handling a request, after which the response is REQUEST_TIMED_OUT.
     pub answer_timeout: Duration,
-    /// From a response to its last byte.
+    /// The timeout for sending a response.
     pub write_timeout: Duration,
     /// How long a connection that we close is still read, so that the peer gets the last responses.
     pub linger: Duration,
@@ -101,8 +103,8 @@ impl ListenerOptions {
     }
 }
 
-/// Serves `service` on `listener` until `stop`, to the clients that `security` lets in. Requests in
-/// progress then get a moment to finish.
+/// Serves `service` on `listener` to the clients that `security` allows, until `stop` is cancelled.
+/// Requests in progress then get a moment to finish.
 ///
 /// # Cancel safety
 /// Dropping the future closes the listener and all connections at once.
@@ -118,7 +120,7 @@ pub async fn serve<S: Service>(
     serve_port(listener, None, service, metrics, options, security, stop).await;
 }
 
-/// [`serve`] on any port of the host. The log names the `site` with each command.
+/// Like [`serve`], for any kind of `Listener`. Each command is logged with the `site`.
 pub async fn serve_port<S: Service>(
     mut listener: Listener,
     site: Option<Arc<str>>,
@@ -139,7 +141,7 @@ pub async fn serve_port<S: Service>(
     let connection_limit = ConnectionLimit::new(options.connections);
     let mut connections = JoinSet::new();
 
-    // A task of its own reads the file, so that new connections do not wait.
+    // A separate task rereads the users file, so that new connections do not wait for it.
     let mut users_watch = JoinSet::new();
     if let Some(users) = security.users.clone() {
         users_watch.spawn(watch_users(users, site.clone()));
@@ -156,7 +158,7 @@ pub async fn serve_port<S: Service>(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Mostly there are no file descriptors left: connections that end free some.
+                // Usually the process is out of file descriptors, so wait for connections to close.
                 warn!(%error, "listener cannot accept a connection");
                 tokio::select! {
                     () = stop.cancelled() => break,

@@ -1,6 +1,7 @@
-//! Authenticates a peer with Kafka's SASL exchange, before any other request. Must not read or
-//! write. Must not reveal which users exist: an unknown user gets the same response as a wrong
-//! password.
+//! Authenticates a client of truemirror's listener with Kafka's SASL exchange (SCRAM-SHA-512, or
+//! PLAIN over TLS) before any other request. This is a state machine without socket I/O: it takes
+//! frames and returns the responses to send. It never reveals which users exist, so an unknown user
+//! gets the same response as a wrong password.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,23 +27,24 @@ use super::access::Access;
 use super::connection_error::ConnectionError;
 use super::dispatch::{answer_api_versions, decode_body};
 
-/// The most requests in one exchange: versions, mechanism, a message or two, and room for retries.
+/// The maximum number of requests in one exchange: ApiVersions, the handshake, a message or two,
+/// and room for retries.
 const MOST_REQUESTS: u32 = 10;
 
-/// Passwords that are hashed at the same time, each on a thread of its own for some milliseconds.
+/// Limits how many passwords are hashed at once. Each takes a thread for a few milliseconds.
 static HASHING: Semaphore = Semaphore::const_new(2);
 
 /// The action after a request.
 pub(super) enum LoginAction {
     /// Send this response, and wait for the next request.
     Respond(SegmentedFrame),
-    /// Send this response: the peer is logged in.
+    /// Send this response: the peer is authenticated.
     Accept(SegmentedFrame, Access),
     /// Send this response, and close the connection.
     Refuse(SegmentedFrame, ConnectionError),
 }
 
-/// What the login expects next.
+/// The request that is expected next.
 enum State {
     /// The handshake, which chooses the mechanism.
     Mechanism,
@@ -58,7 +60,7 @@ enum State {
     },
 }
 
-/// One login.
+/// The SASL exchange of one connection.
 pub(super) struct Login {
     users: Arc<Watched<Users>>,
     metrics: Metrics,
@@ -225,11 +227,11 @@ impl Login {
         challenge_response(header, challenge).map(LoginAction::Respond)
     }
 
-    /// The credential to check a password against, and whether the user exists. No password fits
-    /// the credential of an unknown user.
+    /// The credential to check a password against, and whether the user exists. An unknown user
+    /// gets a credential that no password matches.
     async fn credential(&self, name: &str) -> (ScramCredential, bool) {
-        // If the file cannot be read now, the former users stay. There are some, because the
-        // listener does not start without users.
+        // If the file cannot be read now, the previous users remain. There always are some, because
+        // the listener does not start without users.
         let users = self.users.current().await.unwrap_or_default();
         let known = users
             .get(name)

@@ -1,4 +1,6 @@
-//! The parts of this process that the mirror calls need. Must not handle a call.
+//! `MirrorService`, the state that the listener's request handlers share, and `Sources`, the trait
+//! through which they reach the running mirrors and their clusters. The handlers themselves are in
+//! the sibling modules.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,15 +23,16 @@ use truemirror_wire::switch_record::SwitchResult;
 
 use super::forecast::Forecasts;
 
-/// The sources of this process's mirrors.
+/// What the handlers can ask of the mirrors that run in this process.
 pub trait Sources: Send + Sync {
-    /// The verdicts on readiness, as JSON.
+    /// The readiness reports (verdicts) of the mirrors, as JSON.
     fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>>;
 
     /// The topics and groups of these mirrors, or of all mirrors, as JSON.
     fn applications(&self, mirrors: Vec<Arc<str>>) -> BoxFuture<'static, Vec<u8>>;
 
-    /// The verdict on a finish; `None` if this process does not have the mirror.
+    /// Whether the topics in `scope` can be finished; `None` if this process does not have the
+    /// mirror.
     fn finish_report(
         &self,
         mirror: &str,
@@ -44,20 +47,20 @@ pub trait Sources: Send + Sync {
         topics: BTreeSet<Arc<str>>,
     ) -> Option<BoxFuture<'static, Vec<Arc<str>>>>;
 
-    /// The verdicts for a switch of this mirror.
+    /// The readiness reports for a switch of this mirror.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
 
-    /// The observations of the owners of a mirror's partitions.
+    /// What the owners of a mirror's partitions know, such as how far behind each one is.
     fn describe_copies(
         &self,
         request: DescribeCopiesRequest,
     ) -> BoxFuture<'static, DescribeCopiesResponse>;
 
-    /// Looks at the destination for signs of positions outside Kafka, within a second; `None` if
-    /// this process does not have the mirror.
+    /// Searches the destination for signs of applications that store their position outside Kafka.
+    /// Takes at most a second; `None` if this process does not have the mirror.
     fn signs(&self, mirror: &str) -> Option<BoxFuture<'static, Signs>>;
 
-    /// Why a stop of the mirror could not end now.
+    /// Why a stop of the mirror could not complete now.
     fn blocked_stop(&self, mirror: &str) -> Option<String>;
 
     /// Why this process cannot forward a command for the mirror.
@@ -66,15 +69,15 @@ pub trait Sources: Send + Sync {
     /// Says which topics a mirror selects; `None` if this process does not have the mirror.
     fn selector(&self, mirror: &str) -> Option<TopicSelector>;
 
-    /// Lists the source of a mirror, within seconds; `None` if this process does not have the
-    /// mirror.
+    /// Lists the topics of a mirror's source, within seconds; `None` if this process does not have
+    /// the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
 
     /// Copies the configs of these topics a last time, within seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
 
-    /// Removes the write fences that the pair of a mirror may have left on these topics of the
-    /// destination.
+    /// Removes the write fences that the opposite mirror of a pair may have left on these topics of
+    /// the destination.
     fn lift_left_fences(
         &self,
         mirror: &str,
@@ -94,8 +97,9 @@ pub trait Sources: Send + Sync {
         result: SwitchResult,
     ) -> Option<BoxFuture<'static, SwitchResult>>;
 
-    /// Copies the offsets of groups that follow their moved topics, within seconds, and returns the
-    /// warnings; `None` if this process does not have the mirror.
+    /// Repeats a switch whose topics have already moved: syncs the offsets of groups that move
+    /// later, within seconds, and returns the warnings. `None` if this process does not have the
+    /// mirror.
     fn repeat_switch(
         &self,
         mirror: &str,
@@ -118,7 +122,7 @@ pub struct ConfiguredMirror {
     pub source_bootstrap: Arc<str>,
 }
 
-/// The mirrors that this process's file has now.
+/// Returns the mirrors that are currently in this process's configuration file.
 pub type MirrorsSource = Arc<dyn Fn() -> Vec<ConfiguredMirror> + Send + Sync>;
 
 /// The status of this process.
@@ -127,7 +131,7 @@ pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 /// The other processes of the destination, and this one.
 pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
 
-/// Handles the mirror calls in this process. Cheap to clone.
+/// Handles the mirror requests in this process. Cheap to clone.
 #[derive(Clone)]
 pub struct MirrorService {
     pub(super) states: Handle,
@@ -170,7 +174,8 @@ impl MirrorService {
         }
     }
 
-    /// Lets a stop list the source of its mirror first, and a describe preview removals.
+    /// Gives the handlers access to the running mirrors, for example to list the source before a
+    /// stop, or to preview removals.
     pub fn with_sources(self, sources: Arc<dyn Sources>) -> Self {
         Self {
             sources: Some(sources),
@@ -178,13 +183,13 @@ impl MirrorService {
         }
     }
 
-    /// Lets a describe name the group of this process.
+    /// Sets the group ID of this process, which DescribeClusterMirrors reports.
     pub fn in_group(self, group_id: &str) -> Self {
         let group_id = Some(group_id.into());
         Self { group_id, ..self }
     }
 
-    /// `None` if the file of this process does not have the mirror.
+    /// `None` if the mirror is not in this process's configuration file.
     pub(super) fn selector(&self, mirror: &str) -> Option<TopicSelector> {
         let configured = self.configured(mirror)?;
         let running = self

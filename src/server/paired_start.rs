@@ -1,4 +1,6 @@
-//! Handles a start of a mirror that has a pair. Must not start a topic that the pair has.
+//! Handles `truemirror start` for a mirror that belongs to a pair: two mirrors in opposite
+//! directions. Only one of them may mirror a topic at a time, and that one has the topic's *turn*.
+//! A start may take the turn, but never for a topic that the opposite mirror is mirroring.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +14,8 @@ use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
 
 impl MirrorService {
-    /// The topics that the mirror selects but has not recorded, because its pair has them or an
-    /// operator must decide.
+    /// The topics that the mirror selects but has not recorded, because the opposite mirror has
+    /// them or an operator must choose their direction.
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.records().their_topics().into_keys().collect();
         for (name, planned) in pairing.plan().topics {
@@ -34,7 +36,7 @@ impl MirrorService {
         seen_offset: Option<i64>,
         dry_run: bool,
     ) -> Result<Vec<MirrorTopicResult>, CallError> {
-        // A topic whose turn this mirror has starts like a topic of any mirror.
+        // If this mirror already has a topic's turn, the topic starts as it would without a pair.
         let mirror = &pairing.names.mirror;
         let responses = self
             .states
@@ -83,8 +85,8 @@ impl MirrorService {
         Ok(results)
     }
 
-    /// Takes the turn of each topic that the pair does not copy, on an operator's command. Returns
-    /// the topics that are started, or would be.
+    /// Takes the turn of each topic that the opposite mirror is not mirroring, on an operator's
+    /// command. Returns the topics that were started, or would be in a dry run.
     async fn take_by_hand(
         &self,
         pairing: &Pairing,

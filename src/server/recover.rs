@@ -1,6 +1,7 @@
-//! Handles `recover`: retries FAILED partitions and acknowledges tasks. For a mirror without a pair
-//! it also allows a repair that waits for an operator; the approval to remove records comes from
-//! `permits`.
+//! Handles `truemirror recover`, which retries FAILED partitions and acknowledges the findings for
+//! which `status` says that action is needed. For a mirror without a pair, it also restarts a
+//! repair that is waiting for an operator. The approval to remove records is separate, and handled
+//! in `permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +35,8 @@ impl MirrorService {
         self.check_mirror_exists(&mirror)?;
         let model = self.states.model();
 
-        // The note about a stop can be the only record of its topic.
+        // The record of a stop may be a topic's only state record, so catch up with the state topic
+        // before calling a topic unknown.
         let mut names = request.topics.iter().map(|topic| &topic.topic_name);
         let is_unseen = |name| model.topic(&mirror, name).is_none() && !is_rescue_topic(name);
         if names.any(is_unseen)
@@ -112,8 +114,8 @@ impl MirrorService {
                 .map(|(key, _)| Arc::clone(&key.partition.topic))
                 .collect();
 
-            // A forwarded request counts for all its topics, because the model of its sender can be
-            // newer than that of the coordinator.
+            // A forwarded request applies to all its topics, because its sender may have a newer
+            // view of the state topic than the coordinator.
             let mut to_acknowledge: Vec<Arc<str>> = outcomes.keys().cloned().collect();
             to_acknowledge.retain(|topic| {
                 request.forwarded || with_task.contains(topic) || given_up.contains(topic)
@@ -150,9 +152,9 @@ impl MirrorService {
         Ok(results.collect())
     }
 
-    /// What an operator must still acknowledge about the topic: writes to the source after the
-    /// stop, a rescue topic, a write fence that somebody has removed, an incomplete copy, the
-    /// shortfall of a stop, configs that it could not restore, or records that have expired since.
+    /// What an operator still has to acknowledge for the topic: writes to the source after the
+    /// stop, a rescue topic, a write fence that somebody removed, an incomplete copy, records that
+    /// a stop left behind, configs that it could not restore, or records that have expired since.
     fn task_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
         let model = self.states.model();
         let record = model.topic(mirror, topic);
@@ -199,8 +201,8 @@ impl MirrorService {
         }
     }
 
-    /// Ends the tasks of topics, allows the repairs that were `given_up`, and accepts the `unread`
-    /// end offsets, at the coordinator of the mirror. A request is forwarded only once.
+    /// At the mirror's coordinator: acknowledges the findings of `topics`, allows the repairs that
+    /// were `given_up`, and accepts the `unread` end offsets. A request is forwarded only once.
     async fn acknowledge(
         &self,
         mirror: &Arc<str>,
@@ -237,9 +239,9 @@ impl MirrorService {
         Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }
 
-    /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give
-    /// a partition a new reason at this moment, such as "the destination topic was deleted": then
-    /// the recovery is written again, for the new state.
+    /// Writes the states that retry the partitions, and returns the topics for which this failed.
+    /// The operator's fix may give a partition a new failure reason at the same moment, such as
+    /// "the destination topic was deleted". The write is then repeated for the new state.
     async fn recover_partitions(
         &self,
         mirror: &Arc<str>,
@@ -285,7 +287,7 @@ fn is_recoverable(value: &PartitionValue) -> bool {
     value.state == PartitionState::Failed || !value.doubts.is_empty()
 }
 
-/// The write that retries a FAILED partition and acknowledges its doubts.
+/// The write that retries a FAILED partition and acknowledges its data loss warnings.
 fn recovery(value: &PartitionValue) -> PartitionWrite {
     let failed = value.state == PartitionState::Failed;
 

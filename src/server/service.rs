@@ -1,5 +1,6 @@
-//! The trait behind the listener: one method for each mirror call. Must not know sockets, frames or
-//! versions.
+//! The `Service` trait, which the listener calls for every decoded request. It has one method for
+//! each mirror request, and does not deal with sockets, frames or versions. The requests of
+//! KIP-1279 are required; truemirror's own are optional.
 
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
@@ -17,19 +18,19 @@ use truemirror_wire::mirror_rpc::{
     StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
 };
 
-/// Declares the trait, and the list of all calls, in one place.
+/// Declares the trait and the list of all requests in one place.
 macro_rules! services {
     (
         required { $( $(#[$meta:meta])* $method:ident: $request:ident => $response:ident; )+ }
         optional { $( $optional:ident: $optional_request:ident => $optional_response:ident; )+ }
     ) => {
-        /// Handles mirror calls. A request is well formed, but its values are not checked: names
-        /// may be empty, numbers negative, lists long or with repetitions. A service refuses
-        /// impossible values with INVALID_REQUEST.
+        /// Handles mirror requests. A request is well formed, but its values are not validated:
+        /// names may be empty, numbers negative, and lists long or with duplicates. A service
+        /// rejects invalid values with INVALID_REQUEST.
         ///
         /// # Cancel safety
-        /// A call is dropped in the middle if its peer leaves or its time is over. Work that must
-        /// be finished belongs to a task of the service.
+        /// A call is dropped midway if its peer disconnects or it times out. Work that must
+        /// complete belongs in a task of the service.
         pub trait Service: Clone + Send + Sync + 'static {
             $(
                 $(#[$meta])*
@@ -37,7 +38,7 @@ macro_rules! services {
             )+
 
             $(
-                /// A call of our own, which other implementations need not know.
+                /// A truemirror extension, which other implementations need not support.
                 #[doc(hidden)]
                 fn $optional(
                     &self,
@@ -61,7 +62,7 @@ services! {
     required {
         /// Starts to mirror topics.
         start_mirror_topics: StartMirrorTopicsRequest => StartMirrorTopicsResponse;
-        /// Turns mirrored topics into ordinary ones; there is no way back.
+        /// Turns mirrored topics into ordinary ones; this cannot be undone.
         stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse;
         /// Lists the mirrors.
         list_cluster_mirrors: ListClusterMirrorsRequest => ListClusterMirrorsResponse;

@@ -1,5 +1,6 @@
-//! Handles a start: finds the topics that the request means, and passes them to the coordinator.
-//! `paired_start` has the part that is special to a pair.
+//! Handles `truemirror start`, which starts mirroring stopped or new topics. It resolves the
+//! request's names and patterns, checks that the mirror may take each topic, and passes the change
+//! to the mirror's coordinator. `paired_start` has the additional steps for a pair of mirrors.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,8 +33,8 @@ impl MirrorService {
         }
         let patterns = parse_patterns(&request.include_patterns)?;
 
-        // A pattern can match the recorded topics, and those that wait for a start without a
-        // record.
+        // A pattern can match the recorded topics, and also unrecorded topics that are waiting for
+        // a start.
         let model = self.states.model();
         let mut topics: BTreeSet<Arc<str>> = model.topics(&mirror).into_keys().collect();
         topics.extend(self.left_to_clients(&mirror));
@@ -56,12 +57,13 @@ impl MirrorService {
             return Err(Refusal::NotBegun.into());
         }
 
-        // The mirror may have left a topic to its clients a moment ago. A start that passes it over
-        // would leave it stopped unnoticed.
+        // The mirror may have recorded another stopped topic a moment ago. If the start missed it,
+        // it would stay stopped unnoticed.
         let selected = topics.clone();
         let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
 
-        // The start can end the last sign that applications have used the destination.
+        // The start may erase the last evidence that applications have used the destination, so
+        // record that first.
         if pairing.is_none() && !request.dry_run && model.has_moved_topics(&mirror) {
             self.states.note_taken_back(&mirror).await?;
         }
@@ -134,7 +136,7 @@ impl MirrorService {
             .change(request, topics, is_missed, TopicChange::Start)
             .await?;
         for result in &mut results {
-            // The mirror begins with the topic as soon as the source has it.
+            // Not an error: the mirror starts the topic as soon as it exists on the source.
             if result.error_code == ErrorCode::TOPIC_NOT_IN_CLUSTER_MIRROR {
                 *result = topic_result(Arc::clone(&result.name), Ok(()));
             }
@@ -143,8 +145,8 @@ impl MirrorService {
             return Ok(results);
         }
 
-        // A stop of this mirror or of another one has left these topics to the clients. The start
-        // gives them to this mirror.
+        // An earlier stop, by this mirror or another, made these topics writable for clients. The
+        // start assigns them to this mirror.
         for topic in left_topics {
             let is_started = results
                 .iter()
@@ -178,8 +180,8 @@ impl MirrorService {
         topics
     }
 
-    /// The new topics among `topics` that the mirror does not begin with, because all of its topics
-    /// are stopped.
+    /// The new topics among `topics` that the mirror does not start automatically, because all of
+    /// its topics are stopped.
     async fn held_back_topics(
         &self,
         mirror: &Arc<str>,
@@ -196,7 +198,7 @@ impl MirrorService {
             model.defers(mirror, topic, together) && !self.is_given_up(mirror, topic)
         });
 
-        // A typing error must not leave a record.
+        // A typo must not leave a state record behind.
         if let Some(first) = new.first()
             && let Some(sources) = &self.sources
             && let Some(listing) = sources.list(mirror)
@@ -235,8 +237,8 @@ impl MirrorService {
                 let is_whole_mirror = self.states.model().finished(mirror).is_whole_mirror;
                 is_whole_mirror.then(|| Finished::REFUSAL_OF_MIRROR.to_owned())
             }
-            // A process without the mirror in its file cannot know, and the mirror never begins
-            // with a topic that it does not select.
+            // A process that is not configured with the mirror cannot tell. That is safe, because
+            // the mirror never starts a topic that it does not select.
             Some(TopicSelection::Selected | TopicSelection::OriginUnknown) | None => None,
         };
         if let Some(message) = obstacle {

@@ -1,6 +1,7 @@
-//! Handles a stop. Lists a living source first, so that the stop also copies the topics and
-//! partitions that the source added since the last refresh. Must not send requests, nor decide:
-//! `domain::failover::additions` and `domain::shard` do.
+//! Handles a stop (a failover), which ends mirroring so that topics become writable on the
+//! destination. If the source is still up, it is listed first, so that the stop also mirrors the
+//! *additions*: topics and partitions created since the last metadata refresh.
+//! `domain::failover::additions` and `domain::shard` make the decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use super::mirror_service::MirrorService;
 /// Whether the stop of each topic is accepted.
 type Outcomes = BTreeMap<Arc<str>, Result<(), CallError>>;
 
-/// The topics of one stop, each with what the stop must still copy of it.
+/// The topics of one stop, each with the addition that must still be mirrored, if any.
 type StoppedTopics = Vec<(Arc<str>, Option<Addition>)>;
 
 fn destination_unlisted(destination: &str) -> CallError {
@@ -41,7 +42,7 @@ fn destination_unlisted(destination: &str) -> CallError {
 }
 
 impl MirrorService {
-    /// Stops the recorded topics first, so that a silent source delays only the other topics.
+    /// Stops the recorded topics first, so that an unreachable source delays only the others.
     pub(super) async fn stop(
         &self,
         request: StopMirrorTopicsRequest,
@@ -62,7 +63,8 @@ impl MirrorService {
             .map(|topic| Arc::clone(&topic.topic_name))
             .collect();
 
-        // Only its name makes the copy of a deleted or deselected topic active.
+        // The copy of a deleted or deselected topic becomes active only if it is named explicitly,
+        // not by a pattern.
         let mut kept = model.unmirrored(mirror);
         kept.retain(|_, note| {
             matches!(
@@ -107,7 +109,8 @@ impl MirrorService {
         let additions = self.additions_of(&request, &recorded, listed_so_far);
 
         let pairing = self.states.pairing(mirror);
-        // A command that finds no topic fails, so it must not move the new topics.
+        // A command that matches no topic fails, so it must not change the direction of topics that
+        // are created later.
         let command = pairing.as_ref().map(|pairing| Command {
             is_for_all: is_for_all(&request.patterns) && !recorded.is_empty(),
             ..pairing.command(PromotionCause::Failover, None)
@@ -145,8 +148,8 @@ impl MirrorService {
 
         unrecorded.retain(|name, _| !recorded.contains(name));
 
-        // In a pair the clients also move with the topics that only the other mirror has copied,
-        // and with the topics that no mirror has copied.
+        // In a pair, the clients also move for topics that only the opposite mirror has mirrored,
+        // or that neither has.
         let mut command = None;
         if let Some(pairing) = &pairing {
             let destination = pairing
@@ -233,8 +236,9 @@ impl MirrorService {
         lifted.map_err(|error| CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, error))
     }
 
-    /// The topics whose partitions have states, unless the mirror refuses them. An existing
-    /// destination topic gets its record only after both logs were found equal.
+    /// The topics that have partition states but no topic record yet, unless the mirror has
+    /// rejected them. An existing destination topic gets its record only after both logs were found
+    /// to be equal.
     fn begun_without_record(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let model = self.states.model();
         let partitions = model.partitions_of(mirror).into_keys();
@@ -297,7 +301,8 @@ fn stop_results(
 ) -> Vec<MirrorTopicResult> {
     let mut results = Vec::new();
     for (name, outcome) in outcomes {
-        // A second stop changes nothing, so it cannot add the raise of the leader epochs.
+        // Stopping a stopped topic changes nothing, so it cannot raise the leader epochs after the
+        // fact.
         let was_stopped_without_raise = records.get(&name).is_some_and(|topic| {
             topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
         });

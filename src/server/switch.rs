@@ -1,5 +1,7 @@
-//! Handles the request for a switch: records it, or checks it for a dry run. Must not run the
-//! switch: `failover::switch` does.
+//! Handles the request for a switch, the planned move of topics to the destination. It records the
+//! switch in the state topic, or only checks it for a dry run; `failover::switch` then runs it. In
+//! a pair of mirrors, it first checks that this mirror has the *turn*, that is, it is the one that
+//! currently mirrors the topics.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -50,7 +52,7 @@ impl MirrorService {
             already_switched = Box::pin(check_turn(pairing, &is_meant)).await?;
         }
 
-        // The mirror has never had such a topic: the pair copies it to our source.
+        // This mirror has no record of a topic that only the opposite mirror has ever mirrored.
         let model = self.states.model();
         let is_unrecorded = |name: &Arc<str>| model.topic(&mirror, name).is_none();
         let unrecorded: Vec<_> = already_switched
@@ -80,7 +82,8 @@ impl MirrorService {
             && !result.was_running
             && !already_switched.is_empty()
         {
-            // A switch that begins records the command for new topics when it stops its topics.
+            // If a switch starts, it records the direction for future topics itself, when it stops
+            // its topics.
             let is_for_all = result.topics.is_empty() && is_for_all(&options.patterns);
             self.record_switch(pairing, already_switched, is_for_all)
                 .await?;
@@ -102,7 +105,7 @@ impl MirrorService {
         Ok(checking.await)
     }
 
-    /// Records the command for the topics that clients use at the destination already.
+    /// Records the command for the topics that are already active on the destination.
     async fn record_switch(
         &self,
         pairing: &Pairing,
@@ -124,8 +127,8 @@ impl MirrorService {
         let mirror = Arc::clone(&pairing.names.mirror);
         let topics = topics.into_iter().map(|name| (name, None)).collect();
 
-        // The responses need no look: only a topic that the destination has lost is refused, and it
-        // has no clients.
+        // The responses can be ignored: a topic is rejected only if the destination has lost it,
+        // and then it has no clients.
         self.states
             .stop_topics(mirror, topics, options, Some(command))
             .await?;
@@ -133,8 +136,9 @@ impl MirrorService {
     }
 }
 
-/// Reads the commands of the other site, which may have taken over since the last view. That view
-/// counts only if the source stays silent: a repeated command must learn that its switch is done.
+/// Reads the latest commands of the other site, which may have become active since the last read.
+/// The previous view is used only if the source stays unreachable, because a repeated command must
+/// still learn that its switch is done.
 async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
     if pairing.read_to_end_with_retries().await {
         return Ok(());
@@ -150,10 +154,12 @@ async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
     }
 }
 
-/// The topics that are meant, and that clients use at the destination already. Refuses a conflict.
+/// Returns the selected topics that are already active on the destination. Fails if there is a
+/// conflict.
 ///
-/// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass
-/// for switched, or be left out. That error is retriable, so the command waits for the turn.
+/// Right after a switch in the opposite direction, this mirror still lists its topics as stopped,
+/// so they would be mistaken for switched or be skipped. This case returns a retriable error, so
+/// the command waits until the mirror has the turn.
 async fn check_turn(
     pairing: &Pairing,
     is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),

@@ -1,4 +1,5 @@
-//! Reads the users file regularly, and logs whose entries have changed. Must not log a credential.
+//! Rereads the listener's users file periodically, and logs which users were added, changed or
+//! removed. It logs only names, never credentials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use truemirror_security::{Users, Watched};
 
 use super::call_outcome::listed;
 
-/// How often the users file is read: a removed user loses access this soon.
+/// How often the users file is read, and so how soon a removed user loses access.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped.
@@ -18,7 +19,7 @@ pub(super) async fn watch_users(file: Arc<Watched<Users>>, site: Option<Arc<str>
     loop {
         sleep(RELOAD_INTERVAL).await;
 
-        // The file logs its own errors.
+        // `Watched` logs read errors itself.
         if let Ok(current) = file.current().await
             && current != known
         {
@@ -28,8 +29,8 @@ pub(super) async fn watch_users(file: Arc<Watched<Users>>, site: Option<Arc<str>
     }
 }
 
-/// `truemirror user` only prints an entry, which takes effect here. The line has no caller, because
-/// the process cannot know who has written the file.
+/// `truemirror user` only prints an entry, so the command is logged here, when it takes effect. The
+/// line has no caller, because the process cannot know who edited the file.
 fn log_changes(old: &Users, new: &Users, site: Option<&str>) {
     let added = new.names().filter(|name| old.get(name).is_none());
     let (changed, removed): (Vec<_>, Vec<_>) = old
