@@ -1,10 +1,11 @@
-//! The argument that names the configuration file. Must not read the file.
+//! The `--config` argument, which several commands share. It gives the path of the configuration
+//! file.
 
 use std::path::PathBuf;
 
 use clap::Args;
 
-/// The configuration file without `--config`.
+/// The configuration file that is used without `--config`.
 pub const DEFAULT_CONFIG: &str = "/etc/truemirror/truemirror.toml";
 
 /// The configuration of a command.

@@ -1,5 +1,5 @@
-//! The input and output that several commands share: `--config`, `--topics`, standard input, tables
-//! and JSON. Must not send requests.
+//! Terminal input and output that several `truemirror` commands share: the `--config` and
+//! `--topics` arguments, standard input, tables and JSON.
 
 pub mod arguments;
 pub mod output;

@@ -1,4 +1,5 @@
-//! Tables, JSON and lists of names, as the commands print them. Must not print.
+//! Formatting helpers for the output of commands: tables, JSON and lists of names. They return
+//! values, and callers print them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -45,7 +46,8 @@ pub fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> Strin
     format!("{count} {noun}{ending}")
 }
 
-/// For each key, the first row and the other rows, in the order of the first rows.
+/// Groups rows by key. Each group is its first row and the remaining rows, and the groups are in
+/// order of first appearance.
 pub fn grouped<'r, T, K: Ord>(
     rows: impl IntoIterator<Item = &'r T>,
     key: impl Fn(&'r T) -> K,

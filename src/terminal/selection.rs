@@ -1,4 +1,6 @@
-//! Names and patterns of topics on the command line (`--topics`). Must not know which topics exist.
+//! Parses `--topics`: a comma-separated list of topic names and regular expressions. A value with
+//! only the characters of topic names is a literal name, and anything else must match a whole name.
+//! This file does not know which topics exist.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +8,7 @@ use std::sync::Arc;
 use truemirror_config::{NamePatterns, split_list};
 use truemirror_wire::mirror_rpc::ALL_TOPICS;
 
-/// Why the value of `--topics` is refused.
+/// Why the value of `--topics` is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum TopicListError {
     #[error("an empty name")]
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn names_mean_themselves_and_patterns_whole_names() {
+    fn names_match_literally_and_patterns_must_match_the_whole_name() {
         let selection = Selection::of(&texts(&["a.b", "x-.*"]));
         for (name, wanted) in [
             ("a.b", true),
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn commas_separate_names_but_not_the_numbers_of_a_pattern() {
+    fn commas_separate_names_except_inside_a_regex_quantifier_or_class() {
         for (text, wanted) in [
             ("a,b.c", &["a", "b.c"][..]),
             ("a, b ", &["a", "b"]),

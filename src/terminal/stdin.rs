@@ -1,4 +1,5 @@
-//! Reads lines from standard input, and passwords without echo. Must not keep or validate a line.
+//! Reads lines from standard input, including passwords without echo. The buffers for passwords are
+//! wiped after use. Callers validate what was entered.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -32,7 +33,7 @@ pub enum StdinError {
     Prompt(#[source] io::Error),
 }
 
-/// A login message has room for sixteen times as many bytes.
+/// A SASL message has room for sixteen times as many bytes.
 const MAX_LINE_BYTES: usize = 1024;
 
 /// Standard input without the buffer of [`io::stdin`], which is never wiped.
