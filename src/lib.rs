@@ -1,9 +1,9 @@
 //! truemirror mirrors topics of a source Kafka cluster to a destination cluster with identical
 //! offsets, from outside, on unmodified brokers.
 //!
-//! This crate is the released Rust API, and gets no new name. The other crates of the workspace do
-//! the work and promise nothing; neither do hidden methods and fields. `ARCHITECTURE.md` in the
-//! repository has the map of the code.
+//! This crate is the released Rust API, and no names are added to it. The other crates of the
+//! workspace do the work and have no stability guarantee, nor do hidden methods and fields.
+//! `ARCHITECTURE.md` in the repository has the map of the code.
 
 mod api;
 mod legacy;

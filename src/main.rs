@@ -1,4 +1,5 @@
-//! The program: joins the commands and the daemon. Must not have logic of its own.
+//! The `truemirror` binary. It sets up the allocator and connects the command line
+//! (`truemirror_cli`) to the daemon (`truemirror_app`), which have all the logic.
 
 use std::process::ExitCode;
 
@@ -12,8 +13,8 @@ use truemirror_domain::error_chain::chain;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // With transparent huge pages, each partly used 2 MiB of the allocator counts in full. A
-    // refusal costs only memory.
+    // With transparent huge pages, every partly used 2 MiB region of the allocator counts in full.
+    // If disabling them fails, the only cost is memory.
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true).ok();
     truemirror_kafka::network::endpoint_guard::allow_real_endpoints();

@@ -1,4 +1,5 @@
-//! Builds all parts, binds ports, and starts and stops the parts in order.
+//! Released Rust API: runs the truemirror daemon, which binds its ports and then starts and stops
+//! its components in order. This file only re-exports items.
 
 pub use truemirror_app::AppError;
 pub use truemirror_host::wall_clock_ms;

@@ -1,4 +1,6 @@
-//! The commands and their arguments.
+//! Released Rust API: the commands of the `truemirror` program and their arguments, with one module
+//! for each command or group of commands. This file only re-exports items. Those from `legacy` are
+//! frozen copies of types that have changed since their release.
 
 pub use truemirror_terminal::arguments::{ConfigArgs, DEFAULT_CONFIG};
 

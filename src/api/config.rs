@@ -1,4 +1,5 @@
-//! The configuration file: every key, every default, every check, all faults at once.
+//! Released Rust API: the settings of the configuration file, with their defaults and validation.
+//! Loading a file reports all of its errors at once. This file only re-exports items.
 
 pub use truemirror_config::{
     Acks, Append, Changes, ConfigError, ConfigErrors, Connection, Fetch, Group, HostPortError,

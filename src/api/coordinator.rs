@@ -1,4 +1,5 @@
-//! The states of mirrors: coordinates them in the state topic.
+//! Released Rust API: reads and writes the state topic, the internal Kafka topic in which
+//! truemirror stores the state of its mirrors. This file only re-exports items.
 
 pub use truemirror_coordinator::{
     CoordinatorParts, Coordinators, Deletion, Earlier, Handle, MirrorWork, ReadModel, ReadResponse,

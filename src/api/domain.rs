@@ -1,4 +1,7 @@
-//! Decisions as functions of values.
+//! Released Rust API: the pure decision logic of truemirror and its value types, with no I/O.
+//!
+//! This file only re-exports items under their released paths. An `as` restores the released name
+//! of an item that has been renamed, and items from `legacy` are frozen copies or aliases.
 
 pub mod aborted {
     pub use truemirror_domain::records::aborted::Aborted;

@@ -1,4 +1,5 @@
-//! The HTTP endpoint for people and Prometheus.
+//! Released Rust API: the HTTP endpoint for health checks, status and Prometheus metrics. This file
+//! only re-exports items.
 
 pub use truemirror_http::{
     MetricsRefresh, PeerResponse, PeersSource, Readiness, ReadinessSource, StatusSource,

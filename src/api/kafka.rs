@@ -1,4 +1,8 @@
-//! The client for Kafka brokers: connections, logins, leaders and requests.
+//! Released Rust API: the Kafka client, with connections, authentication, leader lookup and
+//! requests.
+//!
+//! This file only re-exports items under their released paths. An `as` restores the released name
+//! of an item that has been renamed, and items from `legacy` are frozen copies or aliases.
 
 pub mod acls {
     pub use truemirror_kafka::admin::acls::{

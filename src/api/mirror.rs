@@ -1,3 +1,4 @@
-//! The data path of one mirror: fetch from the source, append to the destination.
+//! Released Rust API: the data path of one mirror, which fetches records from the source cluster
+//! and appends them to the destination. This file only re-exports items.
 
 pub use crate::legacy::tasks::{MirrorParts, run_mirror as run};

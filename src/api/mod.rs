@@ -1,4 +1,6 @@
-//! The released paths, as re-exports. Must not get a new name.
+//! The released Rust API of the `truemirror` crate. Each module re-exports items of the internal
+//! crates under the paths at which they were released, so that existing callers keep compiling. The
+//! API is frozen: do not add names to it.
 
 #![allow(deprecated, reason = "the former names of renamed types")]
 

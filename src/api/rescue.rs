@@ -1,4 +1,5 @@
-//! Copies the records that only the destination has to a rescue topic there, before their log is
-//! deleted or cut.
+//! Released Rust API: saves the records that exist only on the destination cluster to a separate
+//! topic there (the rescue topic), before their log is deleted or truncated. This file only
+//! re-exports items.
 
 pub use truemirror_rescue::{Rescue, RescueError, RescueParts};

@@ -1,4 +1,5 @@
-//! Reads secrets, certificates and users from files, and reads them again when the files change.
+//! Released Rust API: reads secrets, certificates and users from files, and reloads them when the
+//! files change. This file only re-exports items.
 
 pub use truemirror_security::{
     CertificateCallback, CertificateFacts, ConnectionLimit, ConnectionLimitError, ConnectionPermit,

@@ -1,4 +1,6 @@
-//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279.
+//! Released Rust API: the listener that operators and other truemirror processes connect to. It
+//! speaks the Kafka protocol, with the mirror requests of KIP-1279. This file only re-exports
+//! items.
 
 pub use truemirror_server::{Forecasts, ListenerOptions, MembersSource, Service, StatusSource};
 

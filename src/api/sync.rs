@@ -1,5 +1,5 @@
-//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and
-//! quotas.
+//! Released Rust API: the jobs that sync everything other than records, namely topics, configs,
+//! consumer offsets, ACLs and quotas. This file only re-exports items.
 
 pub mod acls {
     pub use crate::legacy::tasks::run_acls as run;

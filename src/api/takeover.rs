@@ -1,5 +1,6 @@
-//! Changes logs at the destination as only their leader can: removes their end, starts them at a
-//! later offset, or adds batches with holes.
+//! Released Rust API: takeovers, in which truemirror briefly joins the destination cluster as a
+//! broker. As the leader of a partition, it can truncate the log, start it at a later offset, or
+//! append batches that skip offsets. This file only re-exports items.
 
 pub use truemirror_takeover::{Cut, TakeoverError};
 

@@ -1,4 +1,5 @@
-//! Compares two clusters record by record, as their consumers see them.
+//! Released Rust API: compares two clusters record by record, as their consumers see them. This
+//! file only re-exports items.
 
 pub use truemirror_verify::{
     Difference, Ends, LogRange, NoSurplus, Outcome, PartitionReport, Progress, ProgressView,

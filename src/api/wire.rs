@@ -1,4 +1,8 @@
-//! Bytes to values and back.
+//! Released Rust API: encoding and decoding of Kafka messages, record batches and the records of
+//! truemirror's state topic.
+//!
+//! This file only re-exports items under their released paths. An `as` restores the released name
+//! of an item that has been renamed, and items from `legacy` are aliases for former names.
 
 pub mod api {
 

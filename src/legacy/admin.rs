@@ -1,4 +1,5 @@
-//! The released request to change the configs of a single topic.
+//! Keeps the released Rust API working: `incremental_alter_configs` changes the configs of a single
+//! topic, on top of the internal function that handles many.
 
 use std::sync::Arc;
 use std::time::Duration;

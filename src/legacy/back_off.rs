@@ -1,11 +1,14 @@
-//! The released back-off of a lane, which looks for other producers itself.
+//! Keeps the released Rust API working: the released `BackOff`, which slows down catch-up while a
+//! destination broker is under strain. There is one for each *lane*, a connection that produces to
+//! one broker. Unlike the internal type, it also schedules its own *looks*: checks for other
+//! producers that write to that broker.
 
 use std::time::Duration;
 
 use truemirror_domain::throughput::back_off as plain;
 use truemirror_domain::throughput::other_producers::Looks;
 
-/// The backlog of a lane, and the strain on its broker.
+/// Paces the catch-up traffic of one lane by the strain on its broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackOff {
     lane: plain::BackOff,
@@ -23,23 +26,24 @@ impl BackOff {
         self.lane.is_shared()
     }
 
-    /// Notes the time of the first request on a new connection, which may take another way.
+    /// Records the duration of the first request on a new connection, which may take a different
+    /// network path.
     pub fn connected(&mut self, took: Duration) {
         self.lane.connected(took);
     }
 
-    /// Notes the time that a probe took.
+    /// Records how long a probe took.
     pub fn probed(&mut self, took: Duration) {
         self.lane.probed(took);
     }
 
-    /// True if a look for other producers is due. The look then counts as begun.
+    /// True if a look for other producers is due. The look then counts as started.
     #[deprecated(note = "a mirror looks once for all of its lanes")]
     pub fn begin_look(&mut self, now: Duration) -> bool {
         self.looks.begin(now)
     }
 
-    /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that
+    /// Records the result of a look: the sum of the high watermarks of the broker's partitions that
     /// are not mirrored.
     #[deprecated(note = "a mirror looks once for all of its lanes")]
     pub fn looked(&mut self, others_end: i64, now: Duration) {
@@ -53,13 +57,13 @@ impl BackOff {
         self.lane.request_bytes(now)
     }
 
-    /// Notes a request with so many bytes of backlog.
+    /// Records that a request with `bytes` of backlog was sent.
     pub fn sent(&mut self, bytes: usize) {
         self.lane.sent(bytes);
     }
 
-    /// Notes the end of such a request. Returns the pause that begins now: at most half of the time
-    /// that the broker has worked.
+    /// Records the response to such a request. Returns the pause that starts now, which is at most
+    /// half of the time that the broker has worked.
     pub fn answered(&mut self, bytes: usize, took: Duration, now: Duration) -> Option<Duration> {
         self.lane.answered(bytes, took, now)
     }

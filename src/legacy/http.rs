@@ -1,4 +1,6 @@
-//! The released HTTP endpoint, without its later sources.
+//! Keeps the released Rust API working: the HTTP endpoint for metrics, health and status, with its
+//! released types. It wraps the current (`plain`) endpoint, and leaves the data sources that were
+//! added later unset.
 
 use std::fmt;
 
@@ -11,7 +13,7 @@ use truemirror_security::FileError;
 use super::config::security::SecretSource;
 use super::security::TlsServer;
 
-/// Where the endpoint gets what it shows.
+/// Where the endpoint gets its data.
 #[derive(Clone)]
 pub struct Sources {
     /// The metrics.
@@ -37,7 +39,7 @@ impl fmt::Debug for Sources {
 /// How the endpoint is secured; by default not at all.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// TLS for every connection; `None`: the endpoint speaks without it.
+    /// TLS for every connection; `None` for plain HTTP.
     pub tls: Option<TlsServer>,
     /// The token that requests must carry. The status page, `/livez` and `/readyz` need none.
     pub token: Option<BearerToken>,
@@ -51,14 +53,14 @@ impl BearerToken {
     /// Reads the token. Blocks for as long as the file system does.
     ///
     /// # Errors
-    /// If there is no token, or if no header can carry it. A later error of the file is tolerated:
-    /// the former token stays in use.
+    /// If there is no token, or if it is not a valid header value. If the file becomes invalid
+    /// later, the previous token stays in use.
     pub fn new(source: &SecretSource) -> Result<Self, FileError> {
         plain::BearerToken::new(&source.clone().into()).map(Self)
     }
 }
 
-/// Serves the clients that `access` lets in on `listener`, until `stop`.
+/// Serves the clients that `access` allows on `listener`, until `stop` is cancelled.
 pub async fn serve(
     listener: TcpListener,
     sources: Sources,

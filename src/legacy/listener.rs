@@ -1,4 +1,6 @@
-//! The released listener, whose mirrors have the released filter.
+//! Keeps the released Rust API working: the listener that serves the mirror requests of KIP-1279 to
+//! operators and other truemirror processes. These wrappers take the released filter and TLS types,
+//! and delegate to the current (`plain`) implementation.
 
 use std::sync::Arc;
 
@@ -20,11 +22,11 @@ use super::security::TlsServer;
 pub struct ListenerSecurity {
     /// TLS for every connection.
     pub tls: Option<TlsServer>,
-    /// The users who may log in, with their roles.
+    /// The users who may authenticate, with their roles.
     pub users: Option<Arc<Watched<Users>>>,
 }
 
-/// Serves the calls of `service` on `listener`, until `stop`.
+/// Serves the requests of `service` on `listener`, until `stop` is cancelled.
 pub async fn serve<S: Service>(
     listener: TcpListener,
     service: S,
@@ -61,10 +63,10 @@ impl From<ConfiguredMirror> for plain::ConfiguredMirror {
     }
 }
 
-/// The mirrors that this process's file has now.
+/// Returns the mirrors that are currently in this process's configuration file.
 pub type MirrorsSource = Arc<dyn Fn() -> Vec<ConfiguredMirror> + Send + Sync>;
 
-/// Handles the mirror calls in this process. Cheap to clone.
+/// Handles the mirror requests in this process. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MirrorService(plain::MirrorService);
 

@@ -1,4 +1,6 @@
-//! The released ways to read and compare logs.
+//! Keeps the released Rust API working: helpers that read the records of a Kafka partition one by
+//! one, read its last records, and find the first difference between two lists of records. The
+//! program itself no longer uses them.
 
 use std::ops::Range;
 
@@ -13,7 +15,7 @@ use truemirror_wire::records::Record;
 /// The largest fetch of [`tail`].
 const TAIL_FETCH_BYTES: i32 = 1 << 20;
 
-/// A place in a log.
+/// Reads the records of a log one by one.
 #[derive(Debug)]
 pub struct Cursor {
     reader: Option<VisibleReader>,
@@ -55,7 +57,7 @@ impl Cursor {
         Ok(self.records.next())
     }
 
-    /// The record at `offset`, if there is one. Passes all records below it.
+    /// The record at `offset`, if there is one. Skips all earlier records.
     ///
     /// # Errors
     /// See [`ReadError`].

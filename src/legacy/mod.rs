@@ -1,4 +1,6 @@
-//! Code that exists only for callers of the released API. Must not be used by the program.
+//! Compatibility code for the released Rust API: frozen copies of the types and functions that have
+//! changed since their release, with conversions to the current ones. `api` re-exports them. The
+//! `truemirror` program must not use this module.
 
 pub(crate) mod admin;
 pub(crate) mod back_off;

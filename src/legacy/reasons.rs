@@ -1,11 +1,12 @@
-//! Reasons as texts, for callers of the released API.
+//! Keeps the released Rust API working: `present_reason` returns the explanation of a failed
+//! partition as text, whereas the current code uses a structured type.
 
 use truemirror_domain::failback::recreate::{OnDivergence, PresentRepair, Repair};
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_wire::reason_text;
 
-/// The reason of a partition with a divergence, as it must read now: the recorded difference, the
-/// remedy of the present policy, and the present obstacle.
+/// The up-to-date explanation for a partition that has diverged from its source: the recorded
+/// difference, the remedy under the current policy, and what currently blocks the repair.
 pub fn present_reason(
     value: &PartitionValue,
     policy: OnDivergence,

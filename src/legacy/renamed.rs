@@ -1,4 +1,5 @@
-//! The former names of renamed types.
+//! Keeps the released Rust API working: deprecated aliases that give renamed types their former
+//! names.
 
 macro_rules! renamed {
     ($($old:ident $(<$parameter:tt>)? = $new:ty;)*) => {$(

@@ -1,11 +1,14 @@
-//! The released rule for retrying the rejected configs of a stopped topic.
+//! Keeps the released Rust API working: decides which topic configs to try restoring again. While a
+//! topic is mirrored, truemirror overrides (*holds*) some of its configs. It restores them when
+//! mirroring stops, and the broker may reject some of these changes.
 
 use std::sync::Arc;
 
 use truemirror_domain::topics::desired::{ConfigChange, Values, held_configs};
 
-/// The refused configs of a stopped topic to retry. Leaves out excluded configs, and configs that
-/// do not have the held value at the `destination`: an operator has changed them.
+/// The rejected config changes of a stopped topic that should be retried. Omits excluded configs,
+/// and configs that no longer have the held value on the `destination`, because an operator has
+/// changed them.
 pub fn still_to_be_restored(
     refused: Vec<ConfigChange>,
     destination: &Values,

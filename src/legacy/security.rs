@@ -1,4 +1,5 @@
-//! The released ways to TLS, secrets and logins, which take the released configuration.
+//! Keeps the released Rust API working: wrappers for TLS, secrets and SASL authentication that take
+//! the released configuration types and delegate to the current (`plain`) implementation.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -48,8 +49,8 @@ impl TlsClient {
         self.0.connect(host, stream).await
     }
 
-    /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause
-    /// it. With TLS 1.3 a server refuses our certificate only after the handshake.
+    /// Explains an error on one of our TLS streams after the handshake; `None` if TLS did not cause
+    /// it. With TLS 1.3, a server rejects our certificate only after the handshake.
     pub fn later(&self, error: &io::Error) -> Option<TlsError> {
         self.0.later(error)
     }
@@ -83,19 +84,19 @@ impl TlsServer {
         self.0.accept(stream).await
     }
 
-    /// The name and the expiry date in the certificate that the client showed; `None` if it showed
-    /// none.
+    /// The name and expiry date of the certificate that the client presented; `None` if it
+    /// presented none.
     pub fn shown<S>(stream: &server::TlsStream<S>) -> Option<CertificateFacts> {
         plain::TlsServer::shown(stream)
     }
 }
 
-/// How to log in at the brokers of one cluster.
+/// How to authenticate to the brokers of one cluster.
 pub struct Login(truemirror_kafka::network::login::Login);
 
 impl Login {
-    /// Takes the settings of the configuration. Reads no file before the first login. `timeout` is
-    /// the time limit of a request for a token.
+    /// Takes the settings from the configuration. Reads no file before the first authentication.
+    /// `timeout` limits a request for a token.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
         let sasl = sasl.clone().into();
         Self(truemirror_kafka::network::login::Login::new(

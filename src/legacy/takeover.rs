@@ -1,4 +1,6 @@
-//! The released takeover, which takes the released configuration.
+//! Keeps the released Rust API working: a wrapper that takes the released configuration types. In a
+//! *takeover*, truemirror briefly joins the destination cluster as a broker and becomes the leader
+//! of some partitions, so that it can truncate their logs.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use super::config::tables;
 pub struct Takeover(pub(super) plain::Takeover);
 
 impl Takeover {
-    /// Prepares takeovers of `cluster`. Connects to nobody.
+    /// Prepares takeovers on `cluster`, without opening any connection.
     pub fn new(cluster: Cluster, config: &tables::Takeover, connection: &Connection) -> Self {
         Self(plain::Takeover::new(
             cluster,
@@ -22,7 +24,7 @@ impl Takeover {
         ))
     }
 
-    /// Checks what a takeover needs.
+    /// Checks the prerequisites of a takeover.
     ///
     /// # Errors
     /// The first error, with its remedy.
@@ -33,12 +35,12 @@ impl Takeover {
     /// Gives the partitions of `topics` back to their real brokers.
     ///
     /// # Errors
-    /// If the brokers do not have them back within a while.
+    /// If the brokers do not get them back in time.
     pub async fn heal(&self, topics: &[Arc<str>]) -> Result<(), TakeoverError> {
         self.0.heal(topics).await
     }
 
-    /// Removes the ends of logs.
+    /// Truncates logs.
     ///
     /// # Errors
     /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives

@@ -1,4 +1,6 @@
-//! The daemon and its tasks with the released configuration, and without their later arguments.
+//! Keeps the released Rust API working: entry points for the daemon and its tasks, which mirror
+//! records, topics, configs, ACLs and consumer offsets. Each wrapper takes the released
+//! configuration types, and supplies defaults for the arguments that were added later.
 
 use std::fmt;
 use std::path::Path;
@@ -30,8 +32,8 @@ use super::config::tables::{Config, Mirror};
 use super::takeover::Takeover;
 use crate::domain::forecast::{Forecast, StopTime};
 
-/// Runs the daemon until SIGTERM or SIGINT. Reloads the mirrors of `path` on SIGHUP and after a
-/// change of the file. Keys for which [`Config`] has no field come from this file, or else from the
+/// Runs the daemon until SIGTERM or SIGINT. Reloads the mirrors from `path` on SIGHUP and when the
+/// file changes. Settings for which [`Config`] has no field come from this file, or else from the
 /// text that `config` was read from.
 pub async fn run_daemon(config: Config, path: &Path) -> Result<(), AppError> {
     truemirror_app::run(config.into_daemon_config(path), path.to_owned()).await
@@ -39,7 +41,7 @@ pub async fn run_daemon(config: Config, path: &Path) -> Result<(), AppError> {
 
 /// The configuration of one mirror, and its connections to other parts of the process.
 pub struct MirrorParts {
-    /// The mirror's table in the configuration.
+    /// The mirror's section of the configuration.
     pub config: Mirror,
     /// The maximum size of the records that the mirror holds. It shrinks when there are more
     /// mirrors.
@@ -56,9 +58,9 @@ pub struct MirrorParts {
     pub source_contact: Arc<Contact>,
     /// The topics to mirror, as `sync` prepares them.
     pub topics: watch::Receiver<Arc<TopicSet>>,
-    /// Asks `sync` to hold the configs of a topic.
+    /// Asks `sync` to apply the config overrides of a mirrored topic.
     pub hold: mpsc::Sender<Arc<str>>,
-    /// Takes the status of the partitions.
+    /// Publishes the status of the partitions.
     pub status: watch::Sender<Arc<MirrorStatus>>,
     /// Metrics of the process.
     pub metrics: Metrics,
@@ -68,8 +70,8 @@ pub struct MirrorParts {
     pub states: Handle,
     /// Tells which partitions this process owns.
     pub group: GroupHandle,
-    /// How long a stop waits if the destination refuses the fence. After this time, a former owner
-    /// that has missed the stop no longer appends.
+    /// How long a stop waits if the destination rejects the record that fences earlier producers.
+    /// After this time, a former owner of the partition that missed the stop no longer appends.
     pub unfenced_wait: Duration,
     /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
@@ -88,7 +90,7 @@ impl fmt::Debug for MirrorParts {
 /// Copies the partitions of this process until the mirror stops.
 pub async fn run_mirror(parts: MirrorParts) {
     let parts = truemirror_mirror::MirrorParts {
-        // A late start needs a job that only the daemon runs.
+        // Starting at a later offset (`topics.start`) needs a job that only the daemon runs.
         config: parts.config.without_later_keys(),
         memory_bytes: parts.memory_bytes,
         verify: parts.verify,
@@ -127,7 +129,7 @@ pub struct TopicsOptions {
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before a topic is deleted.
     pub rescue: bool,
-    /// Offsets that may be filled in front of a log that begins above 0.
+    /// The maximum number of offsets to fill before a log that starts above 0.
     pub prefix_limit: i64,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.
@@ -142,12 +144,12 @@ pub struct TopicsOptions {
     pub last_round: Option<LastRound>,
     /// Removes the ACL that denies writes to a stopped topic.
     pub read_only: Arc<ReadOnly>,
-    /// Removes the end of logs. Absent without `[destination.takeover]`.
+    /// Truncates logs. Absent without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
 }
 
 /// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`.
-/// Holds the configs of each topic that comes through `hold_wanted`.
+/// Applies the config overrides of each topic that is received from `hold_wanted`.
 pub async fn run_topics(
     context: MirrorContext,
     options: TopicsOptions,
@@ -197,12 +199,12 @@ pub async fn run_configs(
     configs.run().await;
 }
 
-/// Copies the ACLs that fit `filter` until the mirror stops.
+/// Syncs the ACLs that match `filter` until the mirror stops.
 pub async fn run_acls(context: MirrorContext, filter: AclFilter) {
     truemirror_sync::access::acls::run(context, filter.into(), Upstream::default()).await;
 }
 
-/// Copies the committed offsets of the groups that fit `filter` until the mirror stops.
+/// Syncs the committed offsets of the groups that match `filter` until the mirror stops.
 pub async fn run_groups(
     context: MirrorContext,
     filter: NameFilter,
@@ -221,7 +223,7 @@ pub async fn run_groups(
     groups::run(context, upstream, settings, wanted, switch_rounds).await;
 }
 
-/// Makes forecasts for one mirror. Cheap to clone.
+/// Estimates what a failover of one mirror would lose. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Forecaster(truemirror_failover::forecast::Forecaster);
 
@@ -246,7 +248,7 @@ impl Forecaster {
         self.0.stop_time()
     }
 
-    /// Reads both clusters. Takes less than 30 s, also if a cluster is silent.
+    /// Reads both clusters. Takes less than 30 s, even if a cluster is unreachable.
     pub async fn forecast(&self) -> Forecast {
         self.0.forecast().await
     }

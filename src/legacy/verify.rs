@@ -1,4 +1,6 @@
-//! The released comparisons, which know no history of a partition and give errors as texts.
+//! Keeps the released Rust API working: wrappers that compare the logs of two clusters record by
+//! record. Unlike the current (`plain`) functions, they do not take a partition's history of
+//! earlier mirroring into account, and `read_ends` returns its errors as strings.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,8 +31,8 @@ pub async fn verify(
     plain::verify(source, destination, wanted, &no_history, options, progress).await
 }
 
-/// The ends of every partition, or a message why they are unknown. Retries retriable errors, for as
-/// long as the patience of `options`.
+/// The start and end offsets of every partition, or a message that says why they are unknown.
+/// Retries retriable errors until the timeout in `options`.
 pub async fn read_ends(
     cluster: &Cluster,
     partitions: &[TopicPartition],
@@ -43,7 +45,7 @@ pub async fn read_ends(
         .collect()
 }
 
-/// Some offsets of one partition, and both clusters.
+/// A range of offsets in one partition, to be compared between the two clusters.
 #[derive(Clone, Debug)]
 pub struct Sample {
     /// Where the records come from.
@@ -81,7 +83,7 @@ impl Sample {
     }
 }
 
-/// One topic at both clusters.
+/// One topic on both clusters.
 #[derive(Clone, Copy, Debug)]
 pub struct BothTopics<'a> {
     /// Where the records come from.
@@ -95,9 +97,9 @@ pub struct BothTopics<'a> {
 }
 
 impl BothTopics<'_> {
-    /// Compares both logs of a partition, and returns the end that only the destination has. `None`
-    /// if it has none. Does not read the records that are `common`, except for the last ones. Reads
-    /// a compacted log as a whole.
+    /// Compares both logs of a partition, and returns the tail that only the destination has, if
+    /// any. Of the records that are `common`, it reads only the last ones. A compacted log is read
+    /// in full.
     ///
     /// # Errors
     /// See [`NoSurplus`].
@@ -110,8 +112,8 @@ impl BothTopics<'_> {
         self.sides(partition, options).surplus(common).await
     }
 
-    /// The first offset at which the destination can have a record that the source never had; the
-    /// end of its log if it has none.
+    /// The first offset at which the destination may have a record that the source never had, or
+    /// its log end offset if there is none.
     ///
     /// # Errors
     /// See [`NoSurplus`].

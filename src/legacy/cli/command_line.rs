@@ -1,4 +1,6 @@
-//! The released commands and their parser. It knows neither later commands nor later flags.
+//! Keeps the released Rust API working: a frozen copy of the command-line parser as it was
+//! released, with its original help texts. It has none of the commands or flags that were added
+//! later. The `truemirror` program does not use it.
 
 use std::ffi::OsString;
 
@@ -28,7 +30,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Parses a command line. Fails if the line is wrong, or requests the help or the version.
+/// Parses a command line. Fails if it is invalid, or if it asks for the help or the version.
 pub fn parse<T: Into<OsString> + Clone>(
     line: impl IntoIterator<Item = T>,
 ) -> Result<(Command, Flags), clap::Error> {
@@ -41,11 +43,11 @@ pub fn parse<T: Into<OsString> + Clone>(
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Flags {
-    /// Of the commands that can lead to a deletion.
+    /// The flags of the commands that can remove records.
     pub removal: RemovalFlags,
-    /// Of `check`.
+    /// The flags of `check`.
     pub grants: GrantFlags,
-    /// Of `init`.
+    /// The flags of `init`.
     pub init: InitFlags,
 }
 
@@ -75,7 +77,8 @@ impl Flags {
     }
 }
 
-/// The arguments of `A` without a place in the help, so that they follow those of a command.
+/// The arguments of `A` without a display order, so that the help lists them after the command's
+/// own.
 fn arguments_of<A: Args>() -> Vec<Arg> {
     let command = A::augment_args(clap::Command::new("").next_display_order(None));
     command.get_arguments().cloned().collect()

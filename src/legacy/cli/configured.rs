@@ -1,4 +1,6 @@
-//! `drill`, `reverse`, `strimzi` and `verify` with the released configuration, and without a site.
+//! Keeps the released Rust API working: `drill`, `reverse`, `strimzi` and `verify` with their
+//! released signatures. They convert the released `Config` type and call the current commands,
+//! without a `--site`.
 
 use std::path::PathBuf;
 
@@ -11,7 +13,7 @@ use truemirror_verify::VerifyError;
 
 use crate::legacy::config::tables::Config;
 
-/// Proves a failover with a topic of its own. `run` runs the daemon for this topic.
+/// Tests a failover with a temporary topic. `run` runs the daemon for that topic.
 ///
 /// # Errors
 /// See [`DrillError`]. A failed step is part of the report.
@@ -27,7 +29,7 @@ where
     truemirror_cli::drill::drill(args, None, wall_clock_ms, run).await
 }
 
-/// The configuration for the way back, as TOML with comments on what must be filled in or checked.
+/// The configuration for failback, as TOML with comments on what must be filled in or checked.
 ///
 /// # Errors
 /// See [`ReverseError`].
@@ -43,8 +45,8 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
     truemirror_setup::strimzi::strimzi(&config.clone().into(), args).await
 }
 
-/// Compares the mirrors and prints the result on standard output, progress on standard error. True
-/// if all is equal.
+/// Compares the mirrors. Prints the result on standard output and the progress on standard error.
+/// Returns true if all records are equal.
 ///
 /// # Errors
 /// See [`VerifyCommandError`].
@@ -59,7 +61,7 @@ pub async fn verify(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyCo
     })
 }
 
-/// Callers match on the released variants.
+/// Unwraps the `Labelled` variant, because callers match on the released variants.
 fn without_label(error: ClusterError) -> ClusterError {
     match error {
         ClusterError::Labelled { error, .. } => *error,

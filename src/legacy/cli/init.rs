@@ -1,4 +1,6 @@
-//! `init` with its released arguments, which are split into two types.
+//! Keeps the released Rust API working: `truemirror init`, which writes a configuration file, with
+//! its released argument types. `InitArgs` has only public fields and cannot grow, so all other
+//! arguments go into `InitFlags`.
 
 use std::path::PathBuf;
 
@@ -19,9 +21,9 @@ pub struct InitArgs {
     pub source: Vec<Address>,
     /// Brokers of the cluster to copy to.
     pub destination: Vec<Address>,
-    /// Keys of `[mirror.source.security]`.
+    /// Settings of `[mirror.source.security]`.
     pub source_security: Vec<(String, String)>,
-    /// Keys of `[destination.security]`.
+    /// Settings of `[destination.security]`.
     pub destination_security: Vec<(String, String)>,
     /// Lists of topics to mirror. Without any: all that the source has now.
     pub topics: Vec<String>,
@@ -36,7 +38,7 @@ pub struct InitArgs {
 pub struct InitFlags {
     from: Vec<PathBuf>,
     target: Option<String>,
-    /// The protocols in front of the addresses.
+    /// The protocol prefixes of the addresses.
     schemes: BySide<Vec<&'static str>>,
     pair: Option<BySide<String>>,
     migration: bool,

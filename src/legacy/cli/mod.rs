@@ -1,5 +1,5 @@
-//! The released command line: frozen copies of the types that have changed since, and the commands
-//! with their released signatures.
+//! The command line in the released Rust API: frozen copies of the argument types that have changed
+//! since their release, and wrappers that give the commands their released signatures.
 
 pub(crate) mod command_line;
 pub(crate) mod configured;

@@ -1,5 +1,7 @@
-//! The operator's commands with their released arguments. They call exactly the given listener
-//! about the given mirror, and search for neither.
+//! Keeps the released Rust API working: the operator's commands, such as `list`, `pause` and
+//! `switch`, with frozen copies of their released arguments. Each wrapper converts the arguments
+//! and calls the current command. Unlike the program, it uses exactly the given listener and
+//! mirror, and searches for neither.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -210,7 +212,7 @@ pub async fn list(args: &ListArgs) -> Result<bool, OperateError> {
     operate::list(&args.server.plain(), args.json).await
 }
 
-/// Prints the partitions with their held configs, with `--watch` until interrupted.
+/// Prints the partitions and their overridden configs. With `--watch`, repeats until interrupted.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -232,7 +234,7 @@ pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
     start_with(args, RemovalFlags::default()).await
 }
 
-/// Starts topics. True if no topic was refused.
+/// Starts topics. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -241,7 +243,7 @@ pub async fn start_with(args: &StartArgs, flags: RemovalFlags) -> Result<bool, O
     operate::start(&target, &args.change.flags(), &args.exclude, flags).await
 }
 
-/// Pauses topics. True if no topic was refused.
+/// Pauses topics. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -254,7 +256,7 @@ pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
     resume_with(args, RemovalFlags::default()).await
 }
 
-/// Resumes paused topics. True if no topic was refused.
+/// Resumes paused topics. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -267,7 +269,7 @@ pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
     recover_with(args, RemovalFlags::default()).await
 }
 
-/// Retries FAILED partitions. True if no topic was refused.
+/// Retries FAILED partitions. Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -275,7 +277,7 @@ pub async fn recover_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool
     operate::recover(&args.of.target(), &args.flags(), flags).await
 }
 
-/// Stops topics, after a confirmation. True if no topic was refused, and no copy is incomplete.
+/// Stops topics, after a confirmation. Returns true if no topic was rejected or left incomplete.
 ///
 /// # Errors
 /// See [`OperateError`].
@@ -294,7 +296,8 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
     Ok(exit_code == exit::DONE)
 }
 
-/// Switches topics to the destination. True if it is writable, or if a dry run finds no obstacle.
+/// Switches topics to the destination. Returns true if they are writable there, or if a dry run
+/// finds no blocker.
 ///
 /// # Errors
 /// See [`OperateError`].

@@ -1,4 +1,6 @@
-//! `check` and `plan` with their released arguments.
+//! Keeps the released Rust API working: `truemirror check` and `truemirror plan` with their
+//! released arguments. Each wrapper converts the released `Config` type and calls the current
+//! command.
 
 use clap::Args;
 use truemirror_preflight::check::{Findings, GrantFlags, GrantOptions, Grants, Sites, Table};
@@ -38,7 +40,8 @@ pub async fn check(config: &Config) -> Table {
     check_with(config, &GrantFlags::default()).await.report
 }
 
-/// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
+/// Checks everything that the daemon needs. For each cluster on which a permission is missing, also
+/// builds a script that grants it.
 pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
     let sites = Sites {
         own: config.clone().into(),
@@ -48,7 +51,7 @@ pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
     truemirror_preflight::check::check(&sites, flags).await
 }
 
-/// The scripts that grant all rights of the configuration.
+/// The scripts that grant all permissions that the configuration needs.
 pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
     truemirror_preflight::check::grants(&config.clone().into(), &GrantOptions::new(flags, None))
         .await

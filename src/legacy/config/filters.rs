@@ -1,5 +1,7 @@
-//! The released filters of names and ACLs. Their private fields carry the topic prefix and the
-//! later keys.
+//! Keeps the released Rust API working: frozen versions of the filters that select topics, groups
+//! and ACLs, which wrap the current (`plain`) types. Their private fields also carry the topic
+//! prefix and the settings that were added after the release (`LaterKeys`), because the released
+//! structs cannot gain public fields.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,14 +16,15 @@ use super::later_keys::LaterKeys;
 #[derive(Clone, Default)]
 pub struct NamePatterns {
     patterns: plain::NamePatterns,
-    /// The patterns are for the names of originals, and callers have the names of copies.
+    /// The patterns match source topic names, whereas callers pass destination names, which have
+    /// this prefix.
     prefix: TopicPrefix,
     /// Set only in `topics.config_exclude` of a mirror that was read from a file.
     pub(super) later_keys: Option<Arc<LaterKeys>>,
 }
 
 impl NamePatterns {
-    /// Adds one pattern. The error is the fault in one line.
+    /// Adds one pattern. The error is a one-line message.
     pub fn push(&mut self, pattern: &str) -> Result<(), String> {
         self.patterns
             .push(pattern)
@@ -76,14 +79,15 @@ impl From<NamePatterns> for plain::NamePatterns {
 pub struct NameFilter {
     /// Names to include.
     pub include: NamePatterns,
-    /// Names to leave out. Wins over `include`.
+    /// Names to exclude. Takes precedence over `include`.
     pub exclude: NamePatterns,
 }
 
 impl NameFilter {
     /// True if the filter selects `name`.
     pub fn matches(&self, name: &str) -> bool {
-        // A program can replace one list, which then has no prefix. So each list applies its own.
+        // A caller may replace one of the lists, which then has no prefix. So each list applies its
+        // own.
         self.include.matches(name)
             && !self.exclude.matches(name)
             && !plain::TopicFilter::from(self.clone()).closes_ring(name)
@@ -143,7 +147,7 @@ impl AclFilter {
     /// Adds one pattern.
     ///
     /// # Errors
-    /// The fault, in one line.
+    /// A one-line message if the pattern is invalid.
     pub fn push(&mut self, text: &str) -> Result<(), String> {
         self.filter.push(text).map_err(|error| error.to_string())
     }

@@ -1,14 +1,16 @@
-//! The keys for which the released types have no field.
+//! The settings that were added after the Rust API was released. The released configuration structs
+//! have no fields for them, but must not lose them when they are converted to the current (`plain`)
+//! types and back.
 //!
-//! They travel in private fields of a mirror's `acls` and `topics.config_exclude`. There are two
-//! carriers, so that a program can replace either of them.
+//! So the settings are carried in private fields of a mirror's `acls` and `topics.config_exclude`.
+//! Each has a copy, so that the settings survive if a caller replaces one of the two.
 
 use std::time::Duration;
 
 use truemirror_config as plain;
 use truemirror_domain::state_topic::late_start::Start;
 
-/// The later keys of one mirror, and those of its file.
+/// The newer settings of one mirror, and those of its configuration file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LaterKeys {
     pub(super) source_name: Option<String>,
@@ -25,7 +27,7 @@ pub(super) struct LaterKeys {
     pub(super) file: LaterFileKeys,
 }
 
-/// The later keys outside of the mirrors.
+/// The newer settings outside the mirror sections.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LaterFileKeys {
     pub(super) destination_name: Option<String>,

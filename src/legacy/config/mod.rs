@@ -1,5 +1,6 @@
-//! Frozen copies of the released types of the configuration, and their conversions from and to the
-//! plain types of `truemirror-config`. A file that is loaded here and converted back loses no key.
+//! The configuration types of the released Rust API, as frozen copies, with conversions to and from
+//! the current types of `truemirror-config` (imported as `plain`). A configuration that is loaded
+//! here and converted back loses no setting.
 
 pub(crate) mod filters;
 mod later_keys;

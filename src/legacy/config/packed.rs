@@ -1,8 +1,9 @@
-//! Packs a store with a password, a value in a properties file, a keytab, or the demand for TLS 1.3
-//! into a path.
+//! Encodes newer security settings as a `PathBuf`, so that they fit into the configuration types of
+//! the released Rust API, which have only a path for them. These settings are a key store with its
+//! password, a value in a properties file, a Kerberos keytab, and the requirement for TLS 1.3.
 //!
-//! The released types have only a path for these. The packed path is a NUL followed by JSON. No
-//! file has such a name, and the reader of the configuration refuses a NUL in a path.
+//! A packed path is a NUL character followed by JSON. It cannot be confused with a real path: no
+//! file has such a name, and the configuration parser rejects a NUL in a path.
 
 use std::path::{Path, PathBuf};
 
@@ -63,7 +64,7 @@ impl Packed {
             Self::File(file) | Self::Store { file, .. } => SecretSource::File(file),
             Self::Env(name) => SecretSource::Env(name),
             Self::Property(property) => SecretSource::Property(property),
-            // A keytab must never be sent as a password, and nobody can open a packed path.
+            // A keytab must never be sent as a password. Leave it packed, so that opening it fails.
             Self::Keytab(_) | Self::OnlyTls13 { .. } => SecretSource::File(self.into_path()),
         }
     }
@@ -98,7 +99,7 @@ pub(super) fn unpack_location(path: PathBuf) -> Location {
     }
 }
 
-/// The settings that travel in the `ca_file` of a client.
+/// The settings that are packed into a client's `ca_file`.
 pub(super) struct Trust {
     pub(super) ca_file: Option<Location>,
     pub(super) offers_tls_1_2: bool,

@@ -1,5 +1,9 @@
-//! The released types of TLS and logins. A Kerberos login is a PLAIN login whose password is a
-//! packed keytab, and an audience follows its scope behind a NUL.
+//! Keeps the released Rust API working: frozen copies of the TLS and authentication settings, with
+//! conversions to and from the current (`plain`) types.
+//!
+//! Newer settings have no fields here, so they are packed into existing ones. Kerberos is
+//! represented as PLAIN with a packed keytab as its password, and an OAuth audience is appended to
+//! the scope after a NUL character.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,30 +15,30 @@ use super::packed::{
     unpack_location, unpack_secret, unpack_trust,
 };
 
-/// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol`
-/// and its settings.
+/// The TLS and authentication settings for connections to one cluster or to other processes:
+/// Kafka's `security.protocol` and the settings that go with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
     /// TLS, with `SSL` and `SASL_SSL`.
     pub tls: Option<ClientTls>,
-    /// A login, with `SASL_PLAINTEXT` and `SASL_SSL`.
+    /// SASL authentication, with `SASL_PLAINTEXT` and `SASL_SSL`.
     pub sasl: Option<Sasl>,
 }
 
 impl Security {
-    /// Reads the keys of a `[....security]` table from a file without tables, or the properties
-    /// file of a Kafka client, for commands that call a listener.
+    /// Reads the settings of a `[....security]` section from a file without section headers, or
+    /// from a Kafka client's properties file. Used by commands that connect to a listener.
     ///
     /// # Errors
-    /// All faults of the file.
+    /// All errors in the file.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         plain::Security::load(path, None).map(Self::from)
     }
 
-    /// Reads the same keys from `text`; `file` is its name in messages.
+    /// Reads the same settings from `text`; `file` is its name in messages.
     ///
     /// # Errors
-    /// All faults of the text.
+    /// All errors in the text.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
         plain::Security::parse(file, text).map(Self::from)
     }
@@ -83,8 +87,7 @@ impl plain::ToSecurity for Security {
 /// TLS as a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTls {
-    /// PEM certificates of trusted authorities, or a trust store. Default: the authorities of the
-    /// system.
+    /// The trusted CA certificates, as PEM or a trust store. Default: the system's CAs.
     ///
     /// This path, those of [`Identity`] and that of a [`SecretSource`] are opaque if they stand for
     /// a store with a password, or for a value in a properties file. This path is also opaque if a
@@ -157,7 +160,7 @@ impl From<Identity> for plain::Identity {
 pub struct ServerTls {
     /// Our certificate.
     pub identity: Identity,
-    /// PEM certificates of trusted authorities for clients. If set, every client must have a
+    /// The trusted CA certificates for clients, as PEM. If set, every client must have a
     /// certificate (mutual TLS).
     pub client_ca_file: Option<PathBuf>,
 }
@@ -180,7 +183,7 @@ impl From<ServerTls> for plain::ServerTls {
     }
 }
 
-/// The place of a secret. truemirror reads the secret when it needs it, and again after a change.
+/// Where a secret is stored. truemirror reads it when it is needed, and again after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretSource {
     /// A file. A final line break does not belong to the secret.
@@ -234,7 +237,7 @@ impl From<SecretSource> for plain::SecretSource {
     }
 }
 
-/// The login mechanism.
+/// The SASL mechanism.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sasl {
     /// PLAIN: sends the password itself.
@@ -264,7 +267,7 @@ impl From<plain::Sasl> for Sasl {
 
 impl From<Sasl> for plain::Sasl {
     fn from(sasl: Sasl) -> Self {
-        // Only a Kerberos login has a keytab in the place of its password.
+        // Only Kerberos has a keytab instead of a password.
         let convert =
             |login: Login, mechanism: fn(plain::Login) -> Self| match login.password.keytab() {
                 Some(keytab) => Self::Kerberos(KerberosLogin {
@@ -288,7 +291,7 @@ impl From<Sasl> for plain::Sasl {
 pub struct Login {
     /// The user.
     pub username: String,
-    /// The place of the password.
+    /// Where the password is stored.
     pub password: SecretSource,
 }
 
@@ -313,7 +316,7 @@ impl From<Login> for plain::Login {
 /// A bearer token and its SASL extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Oauth {
-    /// The origin of tokens.
+    /// Where tokens come from.
     pub token: TokenOrigin,
     /// SASL extensions (RFC 7628, 3.1): additional names and values for the broker.
     pub extensions: Vec<(String, String)>,
@@ -337,7 +340,7 @@ impl From<Oauth> for plain::Oauth {
     }
 }
 
-/// The origin of tokens.
+/// Where tokens come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenOrigin {
     /// A token endpoint with client credentials (RFC 6749, 4.4).
@@ -379,12 +382,11 @@ pub struct OauthClient {
     pub token_url: String,
     /// Our client id.
     pub client_id: String,
-    /// The place of the client secret.
+    /// Where the client secret is stored.
     pub client_secret: SecretSource,
-    /// The requested scope. An audience follows behind a NUL.
+    /// The requested scope. An audience is appended after a NUL character.
     pub scope: Option<String>,
-    /// PEM certificates of authorities that the endpoint's certificate must come from. Default: the
-    /// authorities of the system.
+    /// The trusted CA certificates for the endpoint, as PEM. Default: the system's CAs.
     pub ca_file: Option<PathBuf>,
 }
 
@@ -429,7 +431,7 @@ impl From<OauthClient> for plain::OauthClient {
     }
 }
 
-/// A cloud whose identities can log in at its Kafka service.
+/// A cloud provider whose identities can authenticate to its Kafka service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CloudProvider {
@@ -457,7 +459,7 @@ impl From<CloudProvider> for plain::CloudProvider {
     }
 }
 
-/// The settings of a login at Amazon MSK.
+/// The authentication settings for Amazon MSK.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AwsLogin {

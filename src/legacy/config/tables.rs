@@ -1,4 +1,7 @@
-//! The released `Config` and those of its tables that differ from the plain ones.
+//! Keeps the released Rust API working: a frozen copy of `Config` and of those configuration
+//! sections that have changed since, with conversions to and from the current (`plain`) types.
+//! Settings that were added after the release (`LaterKeys`) are carried in private fields, so that
+//! a conversion does not lose them.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -33,7 +36,7 @@ pub struct Config {
     pub state: State,
     /// The consumer group that shares the work between processes.
     pub group: Group,
-    /// TLS and login of connections to other truemirror processes.
+    /// TLS and authentication for connections to other truemirror processes.
     pub peers: Security,
     /// Limits of memory and connections.
     pub limits: Limits,
@@ -46,16 +49,16 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads and checks the file at `path`. The error has all faults of the file.
-    /// `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
+    /// Reads and validates the file at `path`. The error lists all errors in the file.
+    /// `TRUEMIRROR_BROKER_ID` takes precedence over `destination.broker_id`.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         plain::Config::load(path, None).map(Self::from)
     }
 
-    /// Does the same, and also returns the tables of the file for this site.
+    /// Like `load`, and also returns the file's TOML tables for this site.
     ///
     /// # Errors
-    /// All faults of the file.
+    /// All errors in the file.
     pub fn load_tables(path: &Path) -> Result<(Self, toml::Table), ConfigErrors> {
         let (config, tables) = plain::Config::load_tables(path, None)?;
         Ok((config.into(), tables))
@@ -77,8 +80,9 @@ impl Config {
         self.without_later_keys().fingerprint()
     }
 
-    /// Converts with the later keys of the file at `path`, which is newer than the keys that the
-    /// mirrors carry. Those remain for a mirror that the file lacks, or if the file cannot be used.
+    /// Converts to the current type. The newer settings come from the file at `path`, which is more
+    /// recent than the values that the mirrors carry. The carried values are used for a mirror that
+    /// is not in the file, or if the file cannot be loaded.
     pub(crate) fn into_daemon_config(self, path: &Path) -> plain::Config {
         // A pipe cannot be read a second time.
         let loaded = path.is_file().then(|| plain::Config::load(path, None));
@@ -94,7 +98,8 @@ impl Config {
         self.into_plain(LaterFileKeys::of(&file), keys_of)
     }
 
-    /// The released comparisons see only what the released types show, and the prefix.
+    /// The released comparisons consider only the fields of the released types, and the topic
+    /// prefix.
     fn without_later_keys(&self) -> plain::Config {
         self.clone()
             .into_plain(LaterFileKeys::default(), |_| LaterKeys::default())
@@ -170,9 +175,9 @@ pub struct Destination {
     pub broker_id: Option<i32>,
     /// Settings of all connections, also to sources.
     pub connection: Connection,
-    /// TLS and login at the destination.
+    /// TLS and authentication for the destination.
     pub security: Security,
-    /// `[destination.takeover]`: truemirror as a broker, to remove the end of logs.
+    /// `[destination.takeover]`: lets truemirror act as a broker, to truncate logs.
     pub takeover: Option<Takeover>,
 }
 
@@ -212,11 +217,11 @@ pub struct Takeover {
     pub bind: SocketAddr,
     /// The address that the other brokers get. By default the address of `bind`.
     pub advertised: Address,
-    /// TLS and login at the controllers.
+    /// TLS and authentication for the controllers.
     pub security: Security,
     /// Our certificate, for brokers that use TLS among themselves.
     pub tls: Option<ServerTls>,
-    /// The login that the brokers use among themselves.
+    /// The credentials that the brokers use among themselves.
     pub sasl: Option<Login>,
 }
 
@@ -251,13 +256,13 @@ impl From<Takeover> for plain::Takeover {
 /// `[listener]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The address of the port. Must be a loopback address without TLS and a login, unless
-    /// `insecure` is set.
+    /// The address to listen on. Without TLS and authentication, it must be a loopback address
+    /// unless `insecure` is set.
     pub bind: SocketAddr,
-    /// The address that other processes call. Default: `bind`, or the host name with the port of
-    /// `bind` if `bind` is `0.0.0.0` or `[::]`.
+    /// The address that other processes connect to. Default: `bind`, or the host name with the port
+    /// of `bind` if `bind` is `0.0.0.0` or `[::]`.
     pub advertised: Option<Address>,
-    /// Allows other addresses than loopback without a login.
+    /// Allows a non-loopback address without authentication.
     pub insecure: bool,
     /// `[listener.tls]`
     pub tls: Option<ServerTls>,
@@ -292,10 +297,10 @@ impl From<Listener> for plain::Listener {
 /// `[http]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// The address of the port. Must be a loopback address without TLS and a token, unless
+    /// The address to listen on. Without TLS and a token, it must be a loopback address unless
     /// `insecure` is set.
     pub bind: SocketAddr,
-    /// Allows other addresses than loopback without a token.
+    /// Allows a non-loopback address without a token.
     pub insecure: bool,
     /// `[http.tls]`
     pub tls: Option<ServerTls>,
@@ -330,7 +335,8 @@ impl From<Http> for plain::Http {
 pub struct Mirror {
     /// A unique name: 1 to 249 characters of topic names.
     pub name: String,
-    /// The mirror in the other direction. When either has stopped a topic, the other continues it.
+    /// The mirror in the opposite direction. When either of the two stops a topic, the other one
+    /// starts mirroring it.
     pub pair: Option<String>,
     /// Interval for reading topics, leaders and configs of both clusters.
     pub metadata_refresh_interval: Duration,
@@ -368,7 +374,8 @@ impl Mirror {
         self.into_plain(LaterKeys::default())
     }
 
-    /// The later keys in either of their two carriers; `None` if a program has replaced both.
+    /// The newer settings, from either of the two fields that carry them. `None` if a caller has
+    /// replaced both.
     fn carried_keys(&self) -> Option<&LaterKeys> {
         let in_topics = self.topics.config_exclude.later_keys.as_deref();
         in_topics.or(self.acls.later_keys.as_deref())
@@ -465,7 +472,7 @@ pub struct Source {
     pub bootstrap_servers: Vec<Address>,
     /// The expected cluster id of the source. Default: the id of the first contact.
     pub cluster_id: Option<String>,
-    /// TLS and login at the source.
+    /// TLS and authentication for the source.
     pub security: Security,
 }
 
@@ -539,12 +546,12 @@ impl From<Groups> for plain::Groups {
 /// `[mirror.fill]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
-    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with
-    /// more becomes FAILED, unless it can jump there as the leader.
+    /// The maximum number of offsets to fill before a log that starts above 0. A partition that
+    /// needs more becomes FAILED, unless truemirror can skip them by acting as its leader.
     pub prefix_limit: i64,
-    /// How the copy passes offsets without records, where plain appends are slow.
+    /// How to get past offsets without records when ordinary appends are too slow.
     pub method: Method,
-    /// Plain appends are slow if they take a topic longer than this.
+    /// Ordinary appends count as too slow if they would take longer than this for a topic.
     pub threshold: Duration,
 }
 
@@ -571,9 +578,9 @@ impl From<Fill> for plain::Fill {
 /// `[mirror.policy]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Reaction to records that the source removed before the copy.
+    /// What to do about records that the source deleted before they were mirrored.
     pub on_gap: OnGap,
-    /// Reaction to a destination topic that differs from its source.
+    /// What to do about a destination topic that differs from its source.
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before truemirror deletes a topic.
     pub rescue: bool,
