@@ -1,6 +1,7 @@
-//! Carries out `truemirror finish` at one site: records what the other site of a pair has finished,
-//! winds the finished topics down, and follows the resumption of single ones. Must not change a
-//! topic or an ACL.
+//! Carries out `truemirror finish`, which ends mirroring permanently at the end of a migration. At
+//! each site, this job records the topics that the other site of the pair has finished, and stops
+//! mirroring a topic once both sites know. It also handles finished topics that an operator
+//! resumes. It writes only to the state topic, and changes no topics or ACLs.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::jobs::periodic::{Pause, Periodic, repeat};
 
 /// The time between two rounds while a finish is incomplete.
 const STEP_PAUSE: Duration = Duration::from_millis(250);
-/// The time between two looks at both state topics in memory.
+/// The time between two checks of the in-memory views of both state topics.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until the mirror stops.
@@ -53,7 +54,7 @@ impl Periodic for Finishing<'_> {
             return Pause::For(STEP_PAUSE);
         }
 
-        // Until the other site has recorded the finish, it could take a stop for a failover.
+        // Until the other site has recorded the finish, it could mistake a stop for a failover.
         let awaits_pair = pairing
             .is_some_and(|pairing| matches!(pairing.link(), Link::Mutual | Link::Unreadable));
         let mut due = model.winding_down(mirror);

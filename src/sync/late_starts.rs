@@ -1,5 +1,7 @@
-//! Records the beginning of a mirror with `mirror.topics.start`, and then for each copy where it
-//! begins. The partitions wait for this note. Must not copy.
+//! Implements `mirror.topics.start`, which skips old records. This job first records the mirror's
+//! *beginning*: the source's end offsets when the mirror first ran. For each destination topic it
+//! then writes a note with the offsets at which mirroring starts. Partitions wait for that note. No
+//! records are copied here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,8 @@ use crate::jobs::polls::{PAUSES, Polls};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long the beginning waits for the leaders of a topic. All copies wait meanwhile.
+/// How long to wait for a topic's leaders while recording the beginning. All mirroring waits
+/// meanwhile.
 const ENDS_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs until the mirror stops.

@@ -1,5 +1,5 @@
-//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and
-//! quotas. Must not touch record data.
+//! Syncs everything other than records from the source to the destination: topics, topic configs,
+//! consumer offsets, ACLs and quotas. The records themselves are copied by `truemirror_mirror`.
 
 pub mod access;
 pub mod configs;

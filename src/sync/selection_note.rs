@@ -1,5 +1,5 @@
-//! Records the patterns of `mirror.topics`, so that the other site of a pair advises no `start`
-//! that this mirror would refuse. Must not select a topic.
+//! Writes the include and exclude patterns of `mirror.topics` to the state topic. The other site of
+//! a pair reads them, so that it does not suggest a `start` command that this mirror would reject.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Errors from ACL requests, with the command that grants a missing permission. Must not send a
-//! request.
+//! The error type of the jobs that read and change ACLs, and the classification of failed ACL
+//! requests. For an authorization failure, the message includes the command that grants the missing
+//! permission.
 
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
@@ -65,7 +66,7 @@ pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError
     })
 }
 
-/// An error of the destination when rules are changed there.
+/// Classifies an error from changing ACLs on the destination.
 pub(crate) fn at_destination(destination: &Cluster, error: &AdminError) -> AclError {
     acl_error(&destination.tools(), error, "Alter")
 }
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authorization_error_names_the_command_that_grants_the_right() {
+    fn an_authorization_error_names_the_command_that_grants_the_permission() {
         let error = refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
         let logged = |side, operation| match acl_error(&Tools::example(side), &error, operation) {
             AclError::Round(RoundError::Failed(message)) => message,

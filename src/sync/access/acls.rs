@@ -1,15 +1,14 @@
-//! Copies ACLs: the source's ACLs that the configuration selects are created at the destination,
-//! and removed there when the source removes them. Must not decide which: `domain::job_steps`
-//! does. Must not touch an ACL without a record.
+//! The job that syncs ACLs. The source ACLs that the configuration selects are created on the
+//! destination, and removed there when they are removed from the source. `domain::job_steps`
+//! decides which. An ACL that the state topic does not list as the mirror's is never touched.
 //!
-//! A round compares the ACLs of both clusters with those that the state topic lists as the
-//! mirror's. An ACL is listed before it is created, and taken off the list after it is removed.
-//! After a crash in between, the list has an ACL that does not exist: the next round creates it or
-//! forgets it. If all topics of a mirror are stopped, it has failed over, and its ACLs stay as they
-//! are.
+//! Each round compares the ACLs of both clusters with that list. An ACL is listed before it is
+//! created, and delisted after it is removed. A crash in between leaves a listed ACL that does not
+//! exist, which the next round creates or delists. If all topics of a mirror are stopped, it has
+//! failed over, and its ACLs stay as they are.
 //!
-//! Each mirror of a destination that wants a copied ACL lists that ACL. The last mirror that takes
-//! it off its list deletes it at the destination.
+//! Several mirrors into one destination can list the same ACL. The last one to delist it deletes
+//! it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -96,7 +95,7 @@ struct AclCopy {
     /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds
     /// in a row find it unwanted: a broker that lags may not show a new ACL yet.
     unwanted: BTreeSet<AclRule>,
-    /// The cluster without an authorizer that the log has named last.
+    /// The cluster that was last logged as having no authorizer.
     without_authorizer: Option<Side>,
     lockout_guard: LockoutGuard,
 }
@@ -132,8 +131,8 @@ impl ReportedJob for AclCopy {
 }
 
 impl AclCopy {
-    /// True if the mirror has a topic that is not to be stopped, and the source is still the
-    /// cluster that the mirror began with.
+    /// True if at least one topic is not being stopped, and the source is still the cluster that
+    /// the mirror started with.
     fn is_due(&self) -> bool {
         self.context
             .has_topic(|desired| desired != DesiredState::Stopped)
@@ -221,7 +220,7 @@ impl AclCopy {
         })
     }
 
-    /// `None` unless the mirror takes turns with a pair.
+    /// `None` unless the mirror is part of a pair.
     fn rules_of_pair(&self) -> Result<Option<PairedAcls>, AclError> {
         let Some(pairing) = self.context.states.pairing(&self.context.mirror) else {
             return Ok(None);
@@ -252,7 +251,7 @@ impl AclCopy {
             .compared(JobName::Acls, differences.collect());
     }
 
-    /// Postpones the removals that the previous round did not find due.
+    /// Postpones the removal of ACLs that were still wanted in the previous round.
     fn retain_unwanted_twice(&mut self, changes: &mut AclChanges) {
         let unwanted = changes.remove.union(&changes.forget).cloned().collect();
         let unwanted_before = std::mem::replace(&mut self.unwanted, unwanted);
@@ -306,9 +305,8 @@ impl AclCopy {
         }
         self.forget(claimed.clone()).await?;
 
-        // Two mirrors can give up an ACL at the same moment, and then nobody would remove it. Each
-        // reads the lists again after its own write, so at least one of them finds the ACL on no
-        // list.
+        // If two mirrors release an ACL at the same moment, neither would remove it. So each
+        // rereads the lists after its own write, and at least one of them finds the ACL unclaimed.
         let states = &self.context.states;
         if !states.read_to_end(self.context.request_timeout).await {
             self.own(claimed).await?;
@@ -351,8 +349,8 @@ impl AclCopy {
         Ok(returning.unwrap_or_default())
     }
 
-    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would
-    /// keep clients out after the next switch.
+    /// The source's deny ACLs that are not part of a fence. Copying a fence would lock clients out
+    /// after the next switch.
     async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.awaits_source_states() {
             return Ok(BTreeSet::new());
@@ -503,7 +501,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refused_changes_are_counted_and_the_first_is_reported() {
+    fn counts_rejected_changes_and_reports_the_first() {
         let mut stats = RoundStats::default();
         for code in [
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED,

@@ -1,5 +1,6 @@
-//! Reports that somebody has removed an ACL with which the mirror denies Write to all users at its
-//! destination. Must not change an ACL. `standby_fence` watches the ACLs for named writers.
+//! Detects that someone has removed the ACL with which the mirror denies Write to all users on a
+//! destination topic, and warns about it. It changes no ACLs. `standby_fence` watches the ACLs that
+//! deny Write to individual principals.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::jobs::context::MirrorContext;
 pub(super) struct DenialWatch {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
-    /// The topics whose ACL existed at the last look. A record alone proves no ACL, because its
-    /// creation can have been interrupted.
+    /// The topics whose ACL existed at the last check. A state record alone does not prove that,
+    /// because the ACL's creation may have been interrupted.
     seen: BTreeSet<Arc<str>>,
     next_look: Instant,
 }

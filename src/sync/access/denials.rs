@@ -1,6 +1,6 @@
-//! Creates and removes ACLs that deny Write or Read on topics, and waits until the brokers apply
-//! the change. The ACLs of one call must deny the same operation. Must not decide which ACLs, nor
-//! record them.
+//! Creates and removes *denials*, the ACLs that deny Write or Read on a topic, and waits until the
+//! brokers enforce the change. Write fences, read fences and read-only topics are built on this.
+//! The caller chooses and records the ACLs, and all ACLs in one call must deny the same operation.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -149,7 +149,7 @@ impl Denials<'_> {
         self.wait(rules, Expected::Absent).await
     }
 
-    /// Fails with the first refusal.
+    /// Fails with the first rejected ACL.
     fn check_responses(
         self,
         what: &str,
@@ -191,7 +191,8 @@ impl Denials<'_> {
     ) -> Result<(), AclError> {
         let connection = match self.cluster.broker(broker, Lane::Control).await {
             Ok(connection) => connection,
-            // The ACL is deleted already, so a broker that lags only refuses writes a while longer.
+            // The ACL is already deleted, so at worst a lagging broker denies writes a little
+            // longer.
             Err(_) if expected == Expected::Absent => return Ok(()),
             Err(error) => {
                 self.cluster.request_refresh();

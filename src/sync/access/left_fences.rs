@@ -1,9 +1,10 @@
-//! Removes the write fence of a switch from the cluster that a failover sends the clients back to,
-//! if no mirror has taken that fence over. Must not remove an ACL that the record of a topic has:
-//! the stop of the topic does.
+//! A switch can leave a write fence (an ACL that denies Write to all users) on the old cluster. If
+//! a failover sends clients back there before the reverse mirror has taken over that fence, this
+//! file removes it. ACLs that are listed in a topic's state record are left to the stop of that
+//! topic.
 //!
-//! Only the state topic of the other cluster tells the fence from an equal ACL of an administrator,
-//! and that cluster can be dead. A failover must make its topics writable. So the ACL stays only if
+//! Only the other cluster's state topic can tell a fence from an identical ACL of an administrator,
+//! and that cluster may be down. A failover must make its topics writable, so the ACL stays only if
 //! it is known to be an administrator's.
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::denials::Denials;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
-/// The most topics that a message names.
+/// The maximum number of topics that a message names.
 const NAMED: usize = 5;
 
 /// Why stopped topics may still have a write fence. The text says what the operator must do.

@@ -1,4 +1,6 @@
-//! Keeps the ACL sync from closing a resource that is open by default. Must not remove an ACL.
+//! Keeps the ACL sync from locking clients out. With `allow.everyone.if.no.acl.found=true`, a
+//! resource is open to everyone until it gets its first ACL. On such a destination, this guard
+//! holds back those first ACLs and reports them. It never removes an ACL.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use super::acl_error::AclError;
 use super::super_user::Principal;
 use crate::jobs::context::MirrorContext;
 
-/// Brokers read `super.users` only when they start, so a test of the principal lasts this long.
+/// How long the result of a superuser test stays valid. Brokers read `super.users` only at startup.
 const TEST_LIFETIME: Duration = Duration::from_secs(600);
 
 /// The state topic stores the report for `status`, and has room for only a few names.
@@ -26,8 +28,9 @@ pub(super) struct LockoutGuard {
 }
 
 impl LockoutGuard {
-    /// Takes the first ACLs of resources out of `changes` if the destination is proved open, and
-    /// returns the report about them. `existing` are all ACLs of the destination.
+    /// If the destination is known to be open by default, removes from `changes` the ACLs that
+    /// would be the first on their resource, and returns a report about them. `existing` has all
+    /// ACLs of the destination.
     #[truemirror_host::boxed]
     pub(super) async fn hold_back(
         &mut self,
@@ -58,7 +61,8 @@ impl LockoutGuard {
         )))
     }
 
-    /// False if it cannot be known, as for a superuser. An unanswered request is an error instead.
+    /// False if this cannot be determined, as for a superuser. A request without a response is an
+    /// error instead.
     async fn is_open(&mut self, context: &MirrorContext, acls: &Acls) -> Result<bool, AclError> {
         let reader = ClusterReader {
             cluster: &context.destination,

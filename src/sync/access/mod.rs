@@ -1,4 +1,5 @@
-//! ACLs and client quotas: their copies, and the ACLs that deny writes. Must not change topics.
+//! Syncs ACLs and client quotas to the destination, and manages the deny ACLs that keep
+//! applications from writing to or reading from the standby. Nothing here changes topics.
 
 pub mod acl_error;
 pub mod acls;

@@ -1,5 +1,6 @@
-//! Copies client quotas from the source to the destination. Must not decide which:
-//! `domain::job_steps` does.
+//! The job that copies client quotas from the source to the destination. `domain::job_steps`
+//! decides which. If several mirrors share a destination, each records its source's quotas in the
+//! state topic as *claims*, so that they do not lower each other's values.
 //!
 //! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored.
 //! After a failover the destination keeps its own quotas.
@@ -52,7 +53,7 @@ pub async fn withdraw_claims(context: MirrorContext) {
     repeat_after_pause(&context, context.refresh_interval, withdraw).await;
 }
 
-/// Makes `claimed` the mirror's notes of quotas. Writes only the differences.
+/// Replaces the mirror's quota notes with `claimed`. Writes only the differences.
 async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(), Unavailable> {
     let mut recorded = context.states.model().quota_notes(&context.mirror);
     let mut changes = Vec::new();
@@ -79,7 +80,7 @@ enum QuotaRound {
 struct QuotaCopy {
     context: MirrorContext,
     client_id: Arc<str>,
-    /// The log says already that the source has no quotas to copy.
+    /// True once it has been logged that the source cannot list its quotas.
     logged_unsupported: bool,
 }
 
@@ -216,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authorization_error_names_the_command_that_grants_the_right() {
+    fn an_authorization_error_names_the_command_that_grants_the_permission() {
         let refused = |code| AdminError::Refused {
             api: "DescribeClientQuotas",
             subject: "the cluster".into(),

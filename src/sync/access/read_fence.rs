@@ -1,9 +1,10 @@
-//! Keeps consumers off the standby if clients share an address. Must not decide whom to deny:
-//! `domain::topics::read_fence` does.
+//! Maintains the *read fence*: ACLs that deny Read to consumers on the standby, for pairs whose
+//! clients reach both clusters through one shared address. `domain::topics::read_fence` decides
+//! which principals to deny.
 //!
-//! A note names each ACL from before its creation until after its removal. The stop of a topic
-//! removes its fence, which needs only this cluster. The job removes every other fence that is no
-//! longer wanted, so it also runs without the setting.
+//! Each ACL is recorded in the state topic before it is created, and until after it is removed.
+//! Stopping a topic removes its fence, which needs only this cluster. This job removes all other
+//! fences that are no longer wanted, so it runs even without `shared_address`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ pub async fn run(context: MirrorContext, read_only: Arc<ReadOnly>, settings: Opt
     repeat(&context, job).await;
 }
 
-/// Removes the fences of the topics that are `meant`, and then their notes.
+/// Removes the fences of the topics that `meant` selects, and then their notes.
 pub(crate) async fn lift(
     states: &Handle,
     mirror: &Arc<str>,
@@ -77,7 +78,7 @@ pub(crate) async fn lift(
     Ok(())
 }
 
-/// If these change, the next check comes at once.
+/// The inputs of a check. A change triggers the next check immediately.
 #[derive(Default, PartialEq, Eq)]
 struct Inputs {
     /// The topics that should have a fence.
@@ -169,8 +170,9 @@ impl FenceJob<'_> {
         let MirrorContext { mirror, states, .. } = self.context;
         let denials = self.denials();
 
-        // The planner gives no proof before the point of no return of a switch away from this
-        // cluster. This can wait for the source, and a failover needs the lock, so that comes last.
+        // The planner does not confirm a standby until a switch away from this cluster has passed
+        // its point of no return. This call can wait for the source, and a failover needs the lock,
+        // so the lock is taken last.
         let standbys = standbys(self.context, inputs.topics.iter().cloned().collect()).await?;
         let recorded = states.read_fences_here(mirror).await?;
         let acls = denials.all_acls().await?.with(inputs.copied_grants.clone());

@@ -1,11 +1,11 @@
-//! Makes mirrored topics read-only: an ACL denies Write to everybody if the configuration says so
-//! (`mirror.read_only = "acl"`). Also removes these ACLs. Must not decide:
-//! `domain::topics::read_only` does. Must not touch an ACL that the mirror did not create.
+//! Implements `mirror.read_only = "acl"`: makes mirrored topics read-only on the destination with
+//! an ACL that denies Write to everyone, and removes that ACL again. `domain::topics::read_only`
+//! decides which topics need it. ACLs that the mirror did not create are never touched.
 //!
-//! A job on the mirror's coordinator creates the ACLs soon after the topics are held, many in one
-//! request. It checks the state topic often, and the ACLs rarely. For a stopped topic, the step of
-//! `sync::topics` that restores the configs also removes the ACL. Only one of the two changes ACLs
-//! at a time: a late request of the job must not deny writes to a stopped topic.
+//! A job on the mirror's coordinator creates the ACLs in batches, soon after the topics have their
+//! config overrides. It checks the state topic often, and the ACLs rarely. For a stopped topic,
+//! `sync::topics` removes the ACL when it restores the configs. A lock serializes the two, so that
+//! a late request from the job cannot deny writes to a stopped topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,8 +44,8 @@ const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Thousands of ACLs take a while. The next round does the rest.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// An ordinary principal is not tested again for so long: brokers read `super.users` only when they
-/// start.
+/// How long a principal that is not a superuser is not tested again. Brokers read `super.users`
+/// only at startup.
 const ORDINARY_FOR: Duration = Duration::from_secs(600);
 
 /// Pause before the next check if a cluster does not respond, or is not ready yet.
@@ -107,8 +107,8 @@ impl ReadOnly {
         Arc::clone(&self.context.mirror)
     }
 
-    /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as
-    /// the mirror's first. Skips topics that were stopped meanwhile.
+    /// Creates ACLs that deny Write on these topics to everyone. Each ACL is first recorded in the
+    /// state topic as the mirror's. Skips topics that were stopped in the meantime.
     async fn deny(
         &self,
         connection: &Connection,
@@ -225,8 +225,8 @@ impl ReadOnly {
         fail_if_refused(&destination.tools(), "remove", &refusals)
     }
 
-    /// Waits until the topics' leaders do not apply these ACLs any more. Skips an unreachable
-    /// broker: the ACLs are deleted already, so at worst it refuses writes a while longer.
+    /// Waits until the topics' leaders no longer enforce these ACLs. Skips an unreachable broker:
+    /// the ACLs are already deleted, so at worst it denies writes a little longer.
     async fn wait_until_gone(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let rules: BTreeSet<AclRule> = topics.iter().map(rule).collect();
         let metadata = self.context.destination.leaders();
@@ -291,7 +291,7 @@ struct Checks {
     has_removed_probes: bool,
     /// The latest time of the next check.
     next: Instant,
-    /// Topics whose ACL is still to be created or removed. A further topic is checked at once.
+    /// Topics whose ACL still has to be created or removed. A new one triggers a check immediately.
     pending: BTreeSet<Arc<str>>,
 }
 
@@ -304,7 +304,7 @@ impl Checks {
         }
     }
 
-    /// True if a further topic needs a change, or if the last check is long ago.
+    /// True if another topic needs a change, or if the interval has elapsed.
     fn is_due(&mut self, pending: BTreeSet<Arc<str>>, now: Instant, interval: Duration) -> bool {
         let is_new = !pending.is_subset(&self.pending);
         self.pending = pending;
@@ -330,7 +330,7 @@ struct MirroredTopic {
     is_held: bool,
 }
 
-/// The change of its ACL that each topic needs, if truemirror `denies` writes or not.
+/// The ACL change that each topic needs. `denies` says whether truemirror denies writes.
 fn actions(topics: &[MirroredTopic], denies: bool) -> impl Iterator<Item = (&Arc<str>, AclAction)> {
     topics.iter().map(move |topic| {
         let action = acl_action(denies, &topic.record, topic.is_held);
@@ -439,7 +439,7 @@ impl ReadOnlyCheck {
             .collect()
     }
 
-    /// If truemirror cannot deny writes, it still removes its ACLs, and then reports the obstacle.
+    /// If truemirror cannot deny writes, it still removes its ACLs, and then reports the blocker.
     async fn enforce_policy(&mut self, topics: &[MirroredTopic]) -> Result<(), AclError> {
         let is_configured = self.read_only.policy == ReadOnlyPolicy::Acl;
         let obstacle = if is_configured {
@@ -453,7 +453,7 @@ impl ReadOnlyCheck {
         obstacle.map_or(Ok(()), |reason| Err(AclError::failed(reason)))
     }
 
-    /// True if the last test of our principal still counts.
+    /// True if the last superuser test is still valid.
     fn is_principal_known(&self) -> bool {
         let metadata = self.context.destination.leaders();
         match &self.principal {
@@ -553,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_rule_and_the_remedy() {
+    fn the_error_for_a_rejected_acl_names_the_acl_and_the_remedy() {
         let topic: Arc<str> = "t".into();
         let refusal = |code| Refusal {
             code,

@@ -1,6 +1,7 @@
-//! Keeps the applications from writing to the standby (`fence_standby`), and reports a fence that
-//! somebody removes. Must not take over the fence of a switch: `sync/topics/hand_over.rs` does. The
-//! stop of a topic removes the ACLs.
+//! Implements `fence_standby`: keeps applications from writing to the standby, with one ACL that
+//! denies Write for each principal that is allowed to produce. It also warns if someone removes
+//! such an ACL. Stopping a topic removes its ACLs. The fence that a switch left is taken over by
+//! `sync/topics/hand_over.rs`, not here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +50,7 @@ pub async fn run(
     repeat(&context, job).await;
 }
 
-/// What a check looks at. If it changes, the next check comes at once.
+/// The inputs of a check. A change triggers the next check immediately.
 #[derive(Default, PartialEq, Eq)]
 struct Checked {
     topics: BTreeSet<Arc<str>>,
@@ -131,13 +132,14 @@ impl StandbyFence {
             .unwrap_or_default()
     }
 
-    /// True if this job looks after the fence of a topic. It leaves out a topic whose fence of a
-    /// switch is still to be taken over, and one whose ACL denies Write to all users already.
+    /// True if this job manages the fence of a topic. It skips a topic whose fence from a switch
+    /// has not been taken over yet, and one that already has an ACL that denies Write to all users.
     fn is_due(&self, record: &TopicValue, their_fence: Option<&i64>) -> bool {
         let has_no_other_fence =
             their_fence.is_none_or(|id| record.write_fences.taken == Some(*id));
 
-        // Without a planner, only its overrides show that a topic is a copy and has no clients.
+        // Without a pair, only the config overrides show that a topic is mirrored and has no
+        // clients.
         let is_copy = self.pairing.is_some() || record.may_be_denied();
 
         is_copy
@@ -147,7 +149,7 @@ impl StandbyFence {
             && (!record.write_fences.denied.is_empty() || (self.sets_fences && has_no_other_fence))
     }
 
-    /// The proofs for the topics that are to be fenced. Empty if the job only watches.
+    /// The `Standby` proofs for the topics to fence. Empty if the job only watches.
     async fn standbys(
         &self,
         topics: &BTreeSet<Arc<str>>,
@@ -176,7 +178,7 @@ impl StandbyFence {
         };
 
         // The records are read under the lock that a stop needs to remove ACLs. So no ACL is
-        // created for a topic after its stop has given it to the clients.
+        // created for a topic that a stop has already made writable.
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
         let their_fences = self.their_fences();
@@ -241,7 +243,7 @@ impl StandbyFence {
             }
         }
 
-        // The ACLs go before their records, so that none stays behind without a record.
+        // The ACLs are removed before their records, so that no ACL is left without a record.
         if !against_truemirror.is_empty() {
             denials.remove(&against_truemirror).await?;
             info!(%mirror, acls = against_truemirror.len(), "removed truemirror's own principal from the write fence");

@@ -1,5 +1,6 @@
-//! Gets the proofs that a fence at the destination demands. Must not make one for a pair:
-//! `domain::failback::planner` does.
+//! Fencing a topic on the destination requires a `Standby` value, which proves that the destination
+//! is not the topic's active cluster. This file obtains these proofs for the jobs that set fences.
+//! In a pair, only `domain::failback::planner` can issue them.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use truemirror_domain::failback::planner::{NoStandby, Standby};
 use super::acl_error::AclError;
 use crate::jobs::context::MirrorContext;
 
-/// The topics that may be fenced now. While the state topic of the source or the configs of a copy
-/// are not read, the error makes the job try again soon.
+/// The topics that may be fenced now. Returns a retriable error while the source's state topic or
+/// the configs of a destination topic have not been read.
 pub(super) async fn standbys(
     context: &MirrorContext,
     topics: Vec<Arc<str>>,

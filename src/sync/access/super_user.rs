@@ -1,5 +1,5 @@
-//! Determines whether our principal is a superuser on the destination, and so exempt from ACLs.
-//! Must not deny access to anything that is in use.
+//! Determines whether our principal is a superuser on the destination, and so exempt from ACLs. The
+//! test never denies access to anything that is in use.
 //!
 //! No Kafka request reveals this. Brokers hide `super.users`, and ACLs can allow an ordinary
 //! principal everything. A DENY tells the two apart, because it overrides every ALLOW and only

@@ -1,6 +1,6 @@
-//! Changes configs of destination topics. A broker changes all given configs of a topic or none, so
-//! a bad key is found and left out: it must block neither the other keys nor other topics. Must not
-//! choose the configs to change.
+//! Sends config changes for destination topics. A broker applies all changes of a topic or none, so
+//! after a rejection they are retried one by one. That way one bad config blocks neither the other
+//! configs nor other topics. The caller chooses the changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(super) const TOPICS_AT_ONCE: usize = 200;
 #[derive(Debug, Default)]
 pub struct Altered {
     pub taken: Vec<(Arc<str>, ConfigChange)>,
-    /// Keys that the destination refuses with these values.
+    /// The changes whose values the destination rejects.
     pub refused: Vec<RefusedChange>,
     /// Topics for which the destination rejects every change, temporarily or permanently.
     pub failed: Vec<(Arc<str>, Refusal)>,

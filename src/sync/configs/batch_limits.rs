@@ -1,5 +1,7 @@
-//! Finds out for each destination topic whether the brokers let its `max.message.bytes` be raised.
-//! Must not raise a limit: a hold does.
+//! Handles destination topics whose `max.message.bytes` is lower than on the source. A
+//! `validate_only` request shows whether the brokers allow a higher value, or cap it. Capped topics
+//! are reported. For the others, `sync::topics` raises the limit when it reapplies the config
+//! overrides.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +22,8 @@ pub(super) struct Review {
     pub(super) capped: Vec<Difference>,
 }
 
-/// Asks whether each topic could have one byte more. The answer is never stored, so a raised cap
-/// takes effect in the next round.
+/// Tests whether each topic's limit could be one byte higher. The result is never stored, so a
+/// raised cap takes effect in the next round.
 pub(super) async fn review(
     context: &MirrorContext,
     connection: &Connection,

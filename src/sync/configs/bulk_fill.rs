@@ -1,9 +1,10 @@
-//! Sets the configs that a topic needs while its holes are filled in bulk and cleaned, and the
-//! usual configs afterwards. Must not choose them: `domain::topics::cleaning` does.
+//! A *bulk fill* copies a compacted log by writing placeholder records into its many holes, and
+//! then has the log cleaner remove them. This job sets the topic configs that each stage of that
+//! needs, and restores the usual ones afterwards. `domain::topics::cleaning` chooses the values.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. It follows the fill stages in the
-//! state topic, and the owners of the partitions observe the result at the brokers. It needs no
-//! source, because a stop depends on it.
+//! It runs on the mirror's coordinator and follows the fill stages in the state topic. The
+//! processes that mirror the partitions see the result on the brokers. It works without the source,
+//! because a stop depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,8 @@ use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
 use crate::jobs::source_topics::is_same;
 
-/// The pause between two observations of unchanged stages. Another program may change the configs.
+/// How often the configs are rechecked while the stages are unchanged, since another program may
+/// change them.
 const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 
 /// The minimum pause between two reads of the stages.
@@ -38,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Topics that are described in one request.
 const TOPICS_AT_ONCE: usize = 200;
 
-/// A topic that has a stage, or still has the configs of a stage.
+/// A topic that is in a fill stage, or still has the configs of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FillState {
     topic_id: TopicId,
@@ -66,10 +68,10 @@ struct FillConfigs {
     /// The topics of the last round, and the time at which they are observed again.
     observed: BTreeMap<Arc<str>, FillState>,
     next: Instant,
-    /// The rolls count their times from here.
+    /// The time origin for `rolls`.
     begun: Instant,
     rolls: BTreeMap<Arc<str>, Rolls>,
-    /// The topics for which a refusal was logged.
+    /// The topics for which a rejected config was logged.
     logged: BTreeSet<Arc<str>>,
 }
 
@@ -252,7 +254,7 @@ impl FillConfigs {
         Ok(differing)
     }
 
-    /// Logs the first lasting refusal of a topic.
+    /// Logs the first non-retriable error for a topic.
     fn log_refusal(&mut self, topic: &Arc<str>, refused: &str, refusal: &Refusal) {
         if !is_retriable_admin_error(refusal.code) && self.logged.insert(Arc::clone(topic)) {
             warn!(

@@ -1,4 +1,5 @@
-//! Reads the broker defaults of the destination, which a mirrored topic's overrides can hide.
+//! Reads the destination's broker defaults for topic configs. A mirrored topic's own overrides can
+//! hide them, so they are read from truemirror's state topic, which does not override retention.
 
 use std::time::Duration;
 
@@ -6,8 +7,8 @@ use truemirror_coordinator::Handle;
 use truemirror_kafka::admin::{Configs, describe_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
-/// The configs of the state topic, which overrides no retention limit. Empty if they are denied:
-/// the source's values are then set explicitly.
+/// The configs of the state topic. Empty if reading them is denied, in which case the source's
+/// values are set explicitly.
 pub(crate) async fn broker_defaults(
     connection: &Connection,
     states: &Handle,

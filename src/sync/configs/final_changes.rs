@@ -1,5 +1,7 @@
-//! Sends the config changes that end the mirroring of topics: for validation before a switch, and
-//! for real after a stop. Must not choose them: `domain::topics::restoration` does.
+//! While a topic is mirrored, some of its configs are overridden on the destination, such as
+//! retention. This file sends the *final changes* that undo the overrides: with `validate_only`
+//! before a switch, and for real after a stop, when it also reads them back.
+//! `domain::topics::restoration` chooses the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +36,7 @@ const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 /// more time for each topic.
 const PROPAGATION_TIME_PER_TOPIC: Duration = Duration::from_millis(20);
 
-/// So many topics show whether a broker has caught up with the changes of all topics.
+/// How many topics are sampled to see whether a broker has caught up with all changes.
 const WATCHED_TOPICS: usize = 10;
 
 /// Applications wait for the end of a stop, so the first pauses are short.
@@ -43,7 +45,7 @@ const READ_BACK_PAUSES: Backoff = Backoff {
     cap: Duration::from_millis(200),
 };
 
-/// The most characters of a broker's error message that the state topic stores.
+/// The maximum length, in characters, of a broker's error message in the state topic.
 const CAUSE_CHARS: usize = 300;
 
 pub type Restorations = BTreeMap<Arc<str>, Restoration>;
@@ -333,7 +335,7 @@ impl FinalChanges {
     }
 }
 
-/// The topics whose changes the controller has answered, each with its plan and its rejected values.
+/// The topics for which the controller has responded, each with its plan and its rejected values.
 fn changed_topics<'p>(
     plans: &'p Restorations,
     outcomes: &'p Outcomes,

@@ -1,16 +1,17 @@
-//! Copies topic configs: a config that is set for a mirrored topic at the source is set at the
-//! destination, and no other is. Must not put held configs in force: `sync::topics` does. Must not
-//! choose the configs to change: `domain::topics::configs` does.
+//! The job that syncs topic configs: the configs that are set on a mirrored source topic are set on
+//! the destination, and no others. The exception is *held* configs such as retention, which
+//! `sync::topics` overrides on the destination while a topic is mirrored. For those, this job only
+//! records the value to restore when the topic stops. `domain::topics::configs` chooses the
+//! changes.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. A round describes all held topics at
-//! both clusters, a few hundred in a request. A difference is sent once. A refused config is logged
-//! once; it is sent again when the source's value has changed, or much later. For a held config,
-//! the round only remembers the value to restore at STOPPED.
+//! It runs on the mirror's coordinator. A round describes all mirrored topics on both clusters, a
+//! few hundred per request, and sends each difference once. A rejected config is logged once, and
+//! retried when the source's value changes, or after an hour.
 //!
-//! Between rounds, every few seconds, the loop checks only the retention of the copies: if somebody
-//! changes it, the destination deletes records. On the other processes a round only reads how long
-//! the source keeps the tombstones of compacted topics. By this time an owner knows whether it
-//! missed tombstones.
+//! Between rounds, the job checks only the retention of the destination topics, every few seconds,
+//! because the destination deletes records if someone changes it. In other processes, a round only
+//! reads the source's `delete.retention.ms`, which tells a process whether it may have missed
+//! tombstones.
 
 pub mod alter;
 mod batch_limits;
@@ -64,7 +65,8 @@ use crate::jobs::source_topics::{topic_ids, unchanged};
 /// minutes.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
-/// The most topics of one such check. Each costs the broker as much as all its configs.
+/// The maximum number of topics in one such check. Each costs the broker as much as describing all
+/// its configs.
 const WATCHED_AT_ONCE: usize = 500;
 
 /// The deadline of the round before a stop, for each thousand topics. The stop waits for it.
@@ -73,18 +75,19 @@ const LAST_ROUND: Duration = Duration::from_secs(2);
 /// The deadline of a round, in request timeouts.
 const ROUND_IN_REQUEST_TIMEOUTS: u32 = 5;
 
-/// After so many changes of a topic's retention, a program makes them, not an operator.
+/// After this many changes to a topic's retention, they are attributed to a program rather than an
+/// operator.
 const CHANGES_BY_A_PROGRAM: u32 = 3;
 
-/// Refused keys that an error names. The log has all.
+/// How many rejected configs an error names. The log has all of them.
 const NAMED: usize = 5;
 
 const NO_EFFECT: &str = "the destination accepts the value, but reports a different one afterwards";
 
 const RETRY: &str = "truemirror retries when the source's value changes, or after an hour";
 
-/// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic
-/// through `hold` if it must be held with other values.
+/// Keeps configs in sync until the mirror stops, except those that match `exclude`. Sends a topic
+/// to `hold` if its overrides need other values.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Sender<Arc<str>>) {
     let configs = ConfigSync {
@@ -161,21 +164,21 @@ struct ConfigCopy {
     upstream: Upstream,
     /// The version of the source's state topic at the last round.
     upstream_version: Option<u64>,
-    /// The topics are stopped after this round. The regular rounds have reported the configs that
-    /// the destination refuses.
+    /// True if the topics are stopped after this round. The regular rounds have already reported
+    /// the configs that the destination rejects.
     is_last: bool,
     ledger: Ledger,
-    /// The ledger counts its times from here.
+    /// The time origin for `ledger`.
     begun: Instant,
     /// When all configs are compared again.
     next_comparison: Instant,
     /// How often somebody else has changed the retention of each held topic.
     retention_changes: BTreeMap<Arc<str>, u32>,
-    /// The place of the topic with which the next check of the retention begins.
+    /// The index of the topic with which the next retention check starts.
     next_watched: usize,
 }
 
-/// A topic that is mirrored and held.
+/// A mirrored topic whose config overrides are in place.
 #[derive(Debug)]
 struct HeldTopic {
     topic_ids: BySide<TopicId>,
@@ -193,7 +196,7 @@ struct DueChanges {
     renewed: Vec<(Arc<str>, Vec<ConfigChange>)>,
     /// The topics whose retention on the source is not the recorded one.
     retentions: Vec<(Arc<str>, Retention)>,
-    /// The topics that must be held with other values.
+    /// The topics whose overrides must be reapplied with other values.
     held_anew: Vec<Arc<str>>,
     /// The topics with a lower `max.message.bytes` than their source, and both values.
     lower_limits: Vec<(Arc<str>, BySide<i64>)>,
@@ -229,7 +232,7 @@ impl ReportedJob for ConfigCopy {
         let set = Arc::clone(&self.context.topics.borrow());
         let held = self.held_topics(&set);
 
-        // Forget topics that are paused or stopped, with the configs that were refused for them.
+        // Forget topics that are paused or stopped, along with their rejected configs.
         self.ledger.retain(|topic| held.contains_key(topic));
         self.retention_changes
             .retain(|topic, _| held.contains_key(topic));
@@ -252,7 +255,7 @@ impl ReportedJob for ConfigCopy {
         }
 
         self.upstream_version = upstream_version;
-        // The source's contact reports an unreachable source.
+        // An unreachable source is already reported through `source_contact`.
         if !self.context.source_contact.view().reachable {
             return None;
         }
@@ -308,7 +311,7 @@ impl ConfigCopy {
         held.collect()
     }
 
-    /// Requests another hold of a topic if somebody has changed its retention.
+    /// Requests that a topic's overrides be reapplied if someone has changed its retention.
     async fn watch_retention(
         &mut self,
         held: impl ExactSizeIterator<Item = &Arc<str>>,
@@ -362,8 +365,9 @@ impl ConfigCopy {
         true
     }
 
-    /// Reads how long the source keeps tombstones, while another process holds the topics. This
-    /// process copies partitions too, and must read tombstones before the source removes them.
+    /// Reads how long the source keeps tombstones, while another process coordinates the mirror.
+    /// This process mirrors partitions too, and must read tombstones before the source removes
+    /// them.
     async fn watch_tombstone_retention(&self) -> Result<(), String> {
         if !self.context.source_contact.view().reachable {
             return Ok(());
@@ -469,8 +473,9 @@ impl ConfigCopy {
         defaults: &Configs,
         due: &mut DueChanges,
     ) -> Result<(), String> {
-        // The source's topic can be a held copy itself. Its own values are in the source's state
-        // topic, which is read before and after the configs, because the hold can end in between.
+        // The source topic may itself be a mirrored topic with overrides. Its real values are in
+        // the source's state topic, which is read before and after the configs, because the
+        // overrides can end in between.
         let upstream = self.upstream.clone();
         let restored = |topic: &Arc<str>| {
             let source_topic_id = held.get(topic).map(|held| held.topic_ids.source);
@@ -534,7 +539,7 @@ impl ConfigCopy {
             .map_err(unreached)
     }
 
-    /// The configs that the cluster has shown. `due` gets the first refusal.
+    /// The configs that the cluster returned. The first error is stored in `due`.
     fn readable(
         &self,
         side: Side,
@@ -584,7 +589,7 @@ impl ConfigCopy {
         due.lower_limits
             .extend(limits.map(|limits| (Arc::clone(topic), limits)));
 
-        // `batch_limits` decides whether a lower limit needs another hold.
+        // `batch_limits` decides whether a lower limit requires reapplying the overrides.
         let source = capped(source, 0);
         let is_held_anew = is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
             || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
@@ -597,7 +602,7 @@ impl ConfigCopy {
         let destination = own_configs(copy);
 
         if is_held_anew && !self.is_last {
-            // Holding the topic also writes down the configs to restore.
+            // Reapplying the overrides also records the configs to restore.
             due.held_anew.push(Arc::clone(topic));
         } else if let Some(restored) = renewed(&held_topic.restored, &source, exclude) {
             due.renewed.push((Arc::clone(topic), restored));
@@ -725,7 +730,7 @@ impl ConfigCopy {
     }
 }
 
-/// The refusal as a message for an operator. `None` if it is retriable, or if the topic is gone,
+/// The error as a message for an operator. `None` if it is retriable, or if the topic is gone,
 /// which is reported elsewhere.
 fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
     let side = tools.side();
@@ -748,7 +753,7 @@ fn unreached(error: impl std::error::Error + 'static) -> String {
     chain(&error).to_string()
 }
 
-/// The first refused keys, with the remedy.
+/// Lists the first rejected configs, with the remedy.
 fn shortened(refused: &[String], remedy: &str) -> String {
     let named: Vec<&str> = refused.iter().map(String::as_str).take(NAMED).collect();
     let more = match refused.len().saturating_sub(NAMED) {
@@ -772,7 +777,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_refused_keys_are_named_and_the_rest_counted() {
+    fn names_the_first_rejected_configs_and_counts_the_rest() {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
         let short = shortened(&all[..2], "use config_exclude");
         assert_eq!(short, "not synced: key0, key1; use config_exclude");

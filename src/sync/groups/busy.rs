@@ -1,4 +1,7 @@
-//! Knows which groups commit often, and when they are to be asked again. Must not send a request.
+//! Tracks the *busy* consumer groups: those that have committed recently on the source. Offset sync
+//! reads all groups once per interval, and busy groups more often in between. This file says when
+//! those extra rounds are due, and how old the offsets on the destination may be. It sends no
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +12,15 @@ use tokio::time::Instant;
 use super::scope::Scope;
 use crate::jobs::commit_age::CommitAge;
 
-/// A group is busy for this long after a new commit. Kafka Streams commits every 30 s by default.
+/// A group is busy for this long after it commits a new offset. Kafka Streams commits every 30 s by
+/// default.
 const BUSY_FOR: Duration = Duration::from_secs(60);
 
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A round sends a commit for each busy group, and reads the ends of all partitions. These shares
-/// of the interval bound that at 500 commits and 10,000 ends a second for each cluster.
+/// A round commits offsets for each busy group, and reads the end offsets of all partitions. These
+/// minimum times per item limit each cluster to 500 offset commits and 10,000 end offsets per
+/// second.
 const FOR_EACH_GROUP: Duration = Duration::from_millis(2);
 const FOR_EACH_PARTITION: Duration = Duration::from_micros(100);
 
@@ -27,20 +32,20 @@ pub(super) fn busy_interval(groups: usize, partitions: usize) -> Duration {
     load.max(SHORTEST_INTERVAL)
 }
 
-/// The groups of the source with recent commits.
+/// The source groups that have committed recently.
 #[derive(Debug)]
 pub(super) struct BusyGroups {
     /// `mirror.groups.interval`.
     interval: Duration,
-    /// The file sets the interval, so it applies to busy groups too.
+    /// True if the configuration file sets the interval, which then applies to busy groups too.
     is_interval_fixed: bool,
-    /// By group: when a round last found a new commit.
+    /// For each group, when a round last found a new committed offset.
     committed_at: BTreeMap<Arc<str>, Instant>,
     /// The beginning of the last round, with or without an error.
     round_at: Instant,
-    /// The beginning of the last round without an error that has asked all groups.
+    /// The start of the last successful round that read all groups.
     all_asked_at: Option<Instant>,
-    /// The same for a round that has asked at least the busy groups.
+    /// The same for a round that read at least the busy groups.
     busy_asked_at: Option<Instant>,
 }
 
@@ -56,7 +61,7 @@ impl BusyGroups {
         }
     }
 
-    /// The groups to ask between two rounds for all groups.
+    /// The groups to read between two rounds for all groups.
     pub(super) fn to_ask(&self) -> impl Iterator<Item = &Arc<str>> {
         let groups = (!self.is_interval_fixed).then(|| self.committed_at.keys());
         groups.into_iter().flatten()
@@ -66,12 +71,12 @@ impl BusyGroups {
         self.round_at
     }
 
-    /// With a fixed interval, a round in between only writes the commits that wait already.
+    /// With a fixed interval, an extra round only commits the offsets that are already waiting.
     pub(super) fn takes_new_commits(&self, scope: &Scope) -> bool {
         !self.is_interval_fixed || !matches!(scope, Scope::Busy(_))
     }
 
-    /// When a round without an error has last asked this group.
+    /// When a successful round last read this group.
     pub(super) fn asked_at(&self, group: &str) -> Option<Instant> {
         if self.committed_at.contains_key(group) {
             self.busy_asked_at
@@ -89,7 +94,7 @@ impl BusyGroups {
         self.committed_at.retain(|_, at| at.elapsed() < BUSY_FOR);
     }
 
-    /// The round has asked its groups, and has written their commits without an error.
+    /// Notes that the round has read its groups and committed their offsets without an error.
     pub(super) fn note_success(&mut self, scope: &Scope) {
         match scope {
             Scope::All => {
@@ -97,13 +102,13 @@ impl BusyGroups {
                 self.busy_asked_at = Some(self.round_at);
             }
             Scope::Busy(_) if !self.is_interval_fixed => self.busy_asked_at = Some(self.round_at),
-            // These rounds leave out some topics or commits.
+            // These rounds skip some topics or offsets.
             Scope::Busy(_) | Scope::Stopped(_) | Scope::Switching(_) => {}
         }
     }
 
-    /// The age of the commits at the destination, if it is known. `waiting` has the time after
-    /// which each waiting commit was made.
+    /// The age of the committed offsets on the destination, if it is known. `waiting` has, for each
+    /// waiting offset, a time after which it was committed.
     pub(super) fn age(&self, waiting: impl Iterator<Item = Option<Instant>>) -> Option<CommitAge> {
         let of_busy_groups = (!self.committed_at.is_empty()).then_some(self.busy_asked_at);
 
@@ -142,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_age_counts_from_the_oldest_commit_that_the_destination_can_lack() {
+    async fn the_age_counts_from_the_oldest_offset_that_the_destination_may_be_missing() {
         let mut busy = BusyGroups::new(&Groups {
             sync: true,
             filter: NameFilter::default(),

@@ -1,4 +1,7 @@
-//! Chooses the commits of a round from the source's offsets that differ. Must not commit.
+//! Chooses the consumer offsets that a sync round commits on the destination, from the source
+//! offsets that differ. Each is clamped to the mirrored part of the log, and may be held back until
+//! other topics have caught up. Groups with members on the destination are skipped. The caller
+//! commits the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,8 +32,8 @@ fn repeats(source: &Offsets, at_destination: &Offsets, logs: &Logs) -> i64 {
     counts.fold(0, i64::saturating_add)
 }
 
-/// Ends each log at the offset at which its partition was stopped. Returns the offsets behind it:
-/// the clients of a stopped topic can have written and read records there already.
+/// Ends each log at the offset where its partition was stopped. Returns the offsets after that
+/// point, where clients of a stopped topic may already have written and read records.
 fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut Logs) -> Logs {
     let mut of_clients = Logs::new();
     for (name, log) in logs {
@@ -44,7 +47,7 @@ fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut L
     of_clients
 }
 
-/// The facts that one round chooses by.
+/// The inputs from which one round chooses its offsets.
 pub(super) struct Choice<'r> {
     pub(super) context: &'r MirrorContext,
     pub(super) scope: &'r Scope,
@@ -55,7 +58,7 @@ pub(super) struct Choice<'r> {
 }
 
 impl Choice<'_> {
-    /// Decides which of the source's `pending` offsets are committed, and cuts them to the logs.
+    /// Decides which of the source's `pending` offsets are committed, and clamps them to the logs.
     pub(super) async fn commits(
         mut self,
         pending: OffsetsByGroup,
@@ -146,13 +149,14 @@ impl Choice<'_> {
             commits.insert(group, chosen);
         }
 
-        // An offset of the source means the same record in the copy only if both logs end alike.
+        // A source offset refers to the same record on the destination only if the last mirrored
+        // record is identical on both clusters.
         let mismatches = self.same_logs.mismatches(self.context, changed).await;
         commits.retain(|group, offsets| {
             offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
-                // The group keeps its commit. A group without one gets the start of the log,
-                // because it would otherwise go to the end and skip records.
+                // The group keeps its committed offset. A group without one gets the log start
+                // offset, because it would otherwise reset to the end and skip records.
                 Some(Mismatch::Differs) => {
                     let log_start = logs.get(name).map_or(0, |log| *log.start());
                     *commit = invalid_commits::commit_of(log_start);
@@ -176,8 +180,9 @@ impl Choice<'_> {
         commits
     }
 
-    /// Drops the commits of groups with members at the destination, so that they cause no records.
-    /// If a broker does not list its groups, the commits stay, and the broker refuses them.
+    /// Drops the offsets of groups with members on the destination, so that no state records are
+    /// written for them. If a broker does not list its groups, the offsets stay, and the broker
+    /// rejects them.
     async fn leave_out_active(&self, commits: &mut OffsetsByGroup, stats: &mut RoundStats) {
         let at_destination = self.at_destination;
         let brokers = commits.keys().filter_map(|group| at_destination.get(group));

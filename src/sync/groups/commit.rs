@@ -1,4 +1,5 @@
-//! Commits the offsets of groups at the destination. Must not decide which offsets: `offsets` does.
+//! Commits synced consumer offsets on the destination, and counts the results for the round.
+//! `offsets` decides which offsets to commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::offsets::{COMMITS_AT_ONCE, DestinationGroup, OffsetsByGroup, OurOffse
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// Sends each group's `commits` to its coordinator, and notes the accepted commits in `ours`.
+/// Sends each group's `commits` to its coordinator, and notes the accepted offsets in `ours`.
 /// `shares` names the share groups.
 pub(super) async fn commit(
     context: &MirrorContext,

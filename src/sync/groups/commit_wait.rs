@@ -1,5 +1,11 @@
-//! Makes the commits of a mirror's groups wait until the copies have the records that were
-//! acknowledged before them. Must not commit. `domain::groups::marks` says why this is enough.
+//! Delays syncing a consumer offset until the records that were written before it have been
+//! mirrored. Otherwise a failover could keep an application's progress but lose its output, and the
+//! application would skip work.
+//!
+//! After reading new offsets, a round reads the source's log end offsets: the *marks*. An offset is
+//! released when the destination has reached its marks. After `mirror.groups.max_wait`, a lagging
+//! topic is *passed*: offsets no longer wait for it. `domain::groups::marks` explains why this is
+//! enough. The caller commits the offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,17 +33,17 @@ use super::waiting::{ReadCommit, WaitingCommits, is_ahead};
 use crate::jobs::commit_age::CommitAge;
 use crate::jobs::context::MirrorContext;
 
-/// A periodic round waits this long for its own marks. Copies are mostly that close to the source,
-/// and a commit that misses its round gets a whole round older.
+/// How long a periodic round waits for its own marks. The destination is usually this close to the
+/// source, and an offset that misses its round is delayed by a whole interval.
 const ROUND_WAIT: Duration = Duration::from_millis(400);
 
-/// No later round writes the commits that a last round leaves, so it waits longer.
+/// The last round before a stop waits longer, because no later round commits what it leaves.
 const LAST_ROUND_WAIT: Duration = Duration::from_secs(2);
 
-/// The first pause before the ends of the copies are read again. Each further one is twice as long.
+/// The first pause before the destination's end offsets are read again. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 
-/// The commits of a round that wait.
+/// Which waiting offsets a round has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum News {
     None,
@@ -46,7 +52,7 @@ enum News {
     NewCommits,
 }
 
-/// The wait of one mirror's commits.
+/// Holds back the consumer offsets of one mirror until their marks are reached.
 #[derive(Debug)]
 pub(super) struct CommitWait {
     /// `mirror.groups.max_wait`.
@@ -55,7 +61,7 @@ pub(super) struct CommitWait {
     busy: BusyGroups,
     marks: Marks<Instant>,
     passed_topics: PassedTopics,
-    /// The states at the last look at the marks.
+    /// The partition states when the marks were last checked.
     states: CopyStates,
     confirmed_ends: ConfirmedEnds,
     stop: RunningStop,
@@ -80,7 +86,7 @@ impl CommitWait {
         let waiting = self.commits.oldest().map(|(group, _, _)| group);
         let groups: BTreeSet<_> = self.busy.to_ask().chain(waiting).cloned().collect();
 
-        // The note of a topic goes as soon as its copy has reached the passed marks.
+        // A topic's note is removed as soon as the destination reaches the marks that were passed.
         let is_running = |name| matches!(self.states.get(name), Some(CopyState::Running { .. }));
         let watches_copy = !self.limit.is_zero() && self.marks.passed().any(is_running);
 
@@ -101,9 +107,9 @@ impl CommitWait {
         self.forget_unseen(scope);
     }
 
-    /// Forgets the commits that a periodic round for all groups has not found again.
+    /// Forgets the offsets that a periodic round for all groups no longer found.
     pub(super) fn forget_unseen(&mut self, scope: &Scope) {
-        // Such a round leaves out the topics of a stop, whose last round needs their commits.
+        // Such a round skips the topics that are stopping, whose last round needs their offsets.
         if matches!(scope, Scope::All) {
             let is_of_stop = |name: &TopicPartition| {
                 let state = self.states.get(name);
@@ -116,7 +122,7 @@ impl CommitWait {
         }
     }
 
-    /// The age of the commits at the destination, if it is known.
+    /// The age of the committed offsets on the destination, if it is known.
     pub(super) fn age(&self) -> Option<CommitAge> {
         let waiting = self.commits.oldest();
         self.busy.age(waiting.map(|(_, _, read)| read.made_after))
@@ -127,8 +133,7 @@ impl CommitWait {
         self.stop.notice_end(context);
     }
 
-    /// Takes the `pending` commits that a round has read, and finds out which commits may be
-    /// written.
+    /// Takes the `pending` offsets that a round has read, and determines which may be committed.
     #[truemirror_host::boxed]
     pub(super) async fn update(
         &mut self,
@@ -148,8 +153,8 @@ impl CommitWait {
             return;
         }
 
-        // A request can cancel the round at each await. So the new commits get their marks before
-        // the first one, or they would count as free of marks.
+        // A request can cancel the round at any await. So new offsets get their marks before the
+        // first one. Otherwise they would appear to have nothing to wait for.
         self.states = copy_states(context, self.stop.earlier_topics());
         for name in self.states.keys() {
             if adopted.contains(&name.topic) {
@@ -160,7 +165,8 @@ impl CommitWait {
         }
         self.marks.retain(|name| self.states.contains_key(name));
 
-        // Clients wait for a stop or a switch, so it reads no log for the commits of other topics.
+        // Clients are waiting during a stop or a switch, so no logs are read for the offsets of
+        // other topics.
         let is_urgent = matches!(scope, Scope::Stopped(_) | Scope::Switching(_));
         if is_urgent && news == News::None {
             return;
@@ -173,8 +179,8 @@ impl CommitWait {
             }
         }
 
-        // A partition is released only for commits that the source has just shown. A dead source
-        // would otherwise make every partition overdue.
+        // Release a partition only for offsets that the source has just returned. Otherwise a dead
+        // source would make every partition overdue.
         if news != News::None {
             self.release(context, scope);
         }
@@ -216,8 +222,8 @@ impl CommitWait {
         news
     }
 
-    /// Reads the marks, and then the ends of the copies until no short wait would help. Returns
-    /// false if a broker has not answered.
+    /// Reads the marks, and then polls the destination's end offsets until a short wait would no
+    /// longer help. Returns false if a broker did not respond.
     async fn read_logs(
         &mut self,
         context: &MirrorContext,
@@ -248,16 +254,16 @@ impl CommitWait {
         }
     }
 
-    /// How long a round waits for the copies. Its commits were read at `read_at`.
+    /// How long a round waits for the destination to catch up. Its offsets were read at `read_at`.
     fn short_wait(&self, scope: &Scope, read_at: Instant) -> Duration {
         let can_grow = |name| !matches!(self.states.get(name), Some(CopyState::Stopped { .. }));
         let holders = self.marks.holders().filter(|(name, _)| can_grow(*name));
 
         match (scope, holders.map(|(_, since)| since).min()) {
             (Scope::Stopped(_), Some(_)) => LAST_ROUND_WAIT,
-            // A copy that lacks the marks of an earlier round is too far behind.
+            // A partition that has not reached the marks of an earlier round is too far behind.
             (Scope::All | Scope::Busy(_), Some(since)) if since >= read_at => ROUND_WAIT,
-            // A switch repeats its round until all commits have arrived.
+            // A switch repeats its round until all offsets are synced.
             _ => Duration::ZERO,
         }
     }
@@ -281,7 +287,7 @@ impl CommitWait {
 
         let waiting_from = self.marks.release(now, |name, since| match scope {
             Scope::All | Scope::Busy(_) => is_late(since),
-            // A switch is exact, whatever the topics do that stay at the source.
+            // A switch syncs exact offsets, even if topics that stay on the source are lagging.
             Scope::Switching(topics) => is_late(since) || !topics.contains(&name.topic),
             Scope::Stopped(_) => limit.is_zero(),
         });
@@ -305,8 +311,8 @@ impl CommitWait {
         });
     }
 
-    /// Replaces each commit of a group that must wait by the newest one that the group may have.
-    /// `current` has its commits at the destination.
+    /// Replaces each of a group's offsets that must wait with the newest one that is already
+    /// released. `current` has the group's offsets on the destination.
     pub(super) fn delay(
         &mut self,
         group: &str,
@@ -347,7 +353,8 @@ impl CommitWait {
         }
     }
 
-    /// Records the topics whose marks the next commits pass. Must precede these commits.
+    /// Records the topics that the next offsets no longer wait for. Must be called before those
+    /// offsets are committed.
     pub(super) async fn record(&mut self, context: &MirrorContext) -> Result<(), Unavailable> {
         if self.marks.is_empty() && self.passed_topics.is_empty() {
             return Ok(());
@@ -357,15 +364,15 @@ impl CommitWait {
         self.passed_topics.record(context, &passed.collect()).await
     }
 
-    /// Why commits in these partitions still wait, if any do.
+    /// Why offsets in these partitions are still waiting, if any are.
     pub(super) fn reason_in(&self, copies: &Copies) -> Option<String> {
         let mut waiting = self.commits.oldest();
         let waits = waiting.any(|(_, name, _)| copies.contains_key(name));
         waits.then(|| self.reason())
     }
 
-    /// True if another last round is worth its time, because commits wait for a partition that
-    /// still copies its last records. All last rounds of a stop share one time limit.
+    /// True if the last round is worth repeating, because offsets are waiting for a partition that
+    /// is still mirroring its final records. All last rounds of a stop share one timeout.
     pub(super) fn awaits_stopping_partition(&mut self) -> bool {
         let waited = self.stop.waited();
         let is_stopping = |name| matches!(self.states.get(name), Some(CopyState::Stopping { .. }));

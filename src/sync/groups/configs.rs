@@ -1,5 +1,7 @@
-//! Copies the configs of groups from the source to the destination, while at least one topic is
-//! mirrored. Must not decide which keys change: `domain::job_steps` does.
+//! The job that copies group configs (Kafka 4.0 and later) from the source to the destination,
+//! while at least one topic is mirrored. The copied keys are recorded in the state topic, so that
+//! they can be removed later, and so that mirrors that share a destination do not undo each other's
+//! changes. `domain::job_steps` decides which keys change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,11 +51,11 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
 struct GroupConfigCopy {
     context: MirrorContext,
     filter: NameFilter,
-    /// The log says already that the source does not show the configs of a group.
+    /// True once it has been logged that the source denies access to a group's configs.
     logged_denied: bool,
-    /// The groups of which the log says already that another mirror sets other values.
+    /// The groups for which it has been logged that another mirror sets different values.
     logged_conflicts: BTreeSet<Arc<str>>,
-    /// The first refusal of the round.
+    /// The first error of the round.
     failure: Option<RoundError>,
 }
 
@@ -253,8 +255,8 @@ impl GroupConfigCopy {
         );
     }
 
-    /// Returns true if the destination has taken all changes. A refused value does not keep the
-    /// other values from being set.
+    /// Returns true if the destination accepted all changes. A rejected value does not keep the
+    /// others from being set.
     async fn alter(
         &mut self,
         group: &Arc<str>,
@@ -307,7 +309,7 @@ impl GroupConfigCopy {
         Ok(outcome)
     }
 
-    /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the
+    /// Stores an error as the outcome of the round. `operation` is the ACL operation that the
     /// request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
         let message = format!(

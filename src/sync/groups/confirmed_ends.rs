@@ -1,5 +1,8 @@
-//! Keeps a misplaced request at the end of a copy from counting for the offsets of groups. The
-//! owner finds it too, but a round can be quicker. Must not change a state.
+//! Finds the end offsets on the destination that consumer offset sync can trust. After a leader
+//! change, a Produce request that was still in flight can be *misplaced*: appended at a different
+//! offset than its records have on the source. The process that mirrors the partition detects this
+//! too, but offset sync can get there first, so it checks the end of the log itself. It changes no
+//! state.
 //!
 //! Only the first request of a leader epoch can be misplaced, so each epoch is checked once.
 
@@ -18,11 +21,11 @@ use crate::jobs::context::MirrorContext;
 
 type Ends = BTreeMap<TopicPartition, i64>;
 
-/// The current leader epoch of a copy.
+/// The current leader epoch of a destination partition.
 #[derive(Clone, Copy, Debug)]
 struct Epoch {
     number: LeaderEpoch,
-    /// `None` if the leader has not named it.
+    /// `None` if the leader did not report it.
     first_offset: Option<i64>,
     is_confirmed: bool,
 }
@@ -38,8 +41,8 @@ impl Epoch {
 pub(super) struct ConfirmedEnds(BTreeMap<TopicPartition, Epoch>);
 
 impl ConfirmedEnds {
-    /// Lowers these high watermarks of copies to their confirmed parts. Removes a partition that
-    /// cannot be read in time.
+    /// Lowers each of these destination high watermarks to the end of its confirmed part. Removes a
+    /// partition that cannot be read in time.
     #[truemirror_host::boxed]
     pub(super) async fn limit(&mut self, context: &MirrorContext, ends: &mut Ends) {
         self.follow_epochs(&context.destination, ends).await;

@@ -1,5 +1,6 @@
-//! Reads the marks of commits at the source, and how far the copies have come. Must not decide
-//! which commits wait.
+//! Reads the log positions that delayed consumer offsets wait for: the source's log end offsets at
+//! the time the offsets were read (the *marks*), and how far each partition has been mirrored to
+//! the destination (its *copy end*). `commit_wait` decides which offsets wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,19 +20,19 @@ use super::confirmed_ends::ConfirmedEnds;
 use super::scope::receives_records;
 use crate::jobs::context::MirrorContext;
 
-/// A silent broker must not delay the commits that need no mark for longer.
+/// The longest that an unresponsive broker may delay offsets that do not depend on it.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of a partition, as far as it matters to the marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyState {
-    /// Records are copied. The first copy lasts up to this offset.
+    /// Records are being mirrored. The initial copy ends at this offset.
     Running {
         first_end: i64,
     },
     /// The partition is PAUSED or FAILED, or its copy has not begun.
     Halted,
-    /// The topic is being stopped, and the copy can still grow behind this offset.
+    /// The topic is being stopped, and its log can still grow beyond this offset.
     Stopping {
         copied_end: i64,
     },
@@ -88,8 +89,8 @@ pub(super) fn copy_states(context: &MirrorContext, left_out: &BTreeSet<Arc<str>>
     states
 }
 
-/// The end of the copied records of a stopped partition. Its log can be longer: the control record
-/// of the stop and the records of clients are no copies.
+/// The end of the mirrored records in a stopped partition. Its log can be longer, because of the
+/// stop's control record and records written by clients.
 fn recorded_end(context: &MirrorContext, key: &MirrorPartition) -> i64 {
     let model = context.states.model();
     let of_history = model.history(key).map(|turn| turn.copied_end);
@@ -99,7 +100,8 @@ fn recorded_end(context: &MirrorContext, key: &MirrorPartition) -> i64 {
     of_history.or_else(of_stop).unwrap_or(0)
 }
 
-/// Reads the source's log ends that `marks` lacks. Returns false if the source has not given all.
+/// Reads the source's log end offsets that `marks` is missing. Returns false if the source did not
+/// return all of them.
 pub(super) async fn read_marks(
     context: &MirrorContext,
     states: &CopyStates,
@@ -108,7 +110,7 @@ pub(super) async fn read_marks(
     let is_needed = |name: &&TopicPartition| states.get(*name) != Some(&CopyState::Halted);
     let unread: Vec<_> = marks.unread().filter(is_needed).cloned().collect();
 
-    // A partition that the source no longer has holds no record for a copy.
+    // A partition that the source no longer has holds no records to wait for.
     let absent = absent_partitions(&context.source, &unread).await;
     let mut ends = read_ends(&context.source, &unread, OffsetKind::LogEnd).await;
     ends.extend(absent.into_iter().map(|name| (name, 0)));
@@ -141,8 +143,8 @@ async fn absent_partitions(cluster: &Cluster, names: &[TopicPartition]) -> Vec<T
     unknown
 }
 
-/// Tells `marks` how far the copies of its partitions have come, and renews `states`. Returns false
-/// if the destination has not given all ends.
+/// Tells `marks` how far its partitions have been mirrored, and refreshes `states`. Returns false
+/// if the destination did not return all end offsets.
 pub(super) async fn read_copy_ends(
     context: &MirrorContext,
     left_out: &BTreeSet<Arc<str>>,
@@ -156,7 +158,7 @@ pub(super) async fn read_copy_ends(
     let mut ends = read_ends(&context.destination, &running, OffsetKind::HighWatermark).await;
     confirmed_ends.limit(context, &mut ends).await;
 
-    // A stop can have begun during the requests, and its control record is no copy.
+    // A stop may have begun during the requests, and its control record is not a mirrored record.
     *states = copy_states(context, left_out);
     for (name, state) in &*states {
         match (*state, ends.get(name)) {

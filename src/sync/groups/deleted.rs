@@ -1,6 +1,7 @@
-//! Removes the copied commits that the active cluster of a pair has lost, as with a deleted group.
-//! The next switch would bring them back. Must not remove a commit that this process has not seen
-//! at the source, or that another client has made.
+//! Deletes synced consumer offsets from the standby of a pair once they disappear from the active
+//! cluster, for example because the group was deleted. Otherwise the next switch would bring them
+//! back. An offset is deleted only if this process has seen it on the source, and truemirror itself
+//! committed it on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -23,7 +24,7 @@ use super::offsets::{Copies, Offsets, OffsetsByGroup};
 use crate::jobs::context::MirrorContext;
 use crate::jobs::source_topics::{topic_ids, unchanged};
 
-/// By group: the partitions in which it had a commit at the source.
+/// For each group, the partitions in which it had a committed offset on the source.
 #[derive(Default)]
 pub(super) struct SeenCommits(BTreeMap<Arc<str>, BTreeSet<TopicPartition>>);
 
@@ -36,8 +37,8 @@ impl SeenCommits {
         });
     }
 
-    /// Takes the source's commits in `copies`, and removes the commits that are gone. False if a
-    /// broker has not responded.
+    /// Remembers the source's offsets in `copies`, and deletes the offsets that are gone. False if
+    /// a broker did not respond.
     pub(super) async fn follow(
         &mut self,
         context: &MirrorContext,
@@ -70,7 +71,7 @@ impl SeenCommits {
     }
 }
 
-/// A broker has not responded, or a coordinator moves or loads. The next round tries again.
+/// A broker did not respond, or a group coordinator is moving or loading. The next round retries.
 struct TryAgain;
 
 /// A group's coordinator and committed offsets. `None` after a non-retriable error.
@@ -108,8 +109,8 @@ async fn read_commits(
     }
 }
 
-/// Removes the commits of `group` in the partitions `gone`, if the source confirms their loss and
-/// truemirror has made them.
+/// Deletes the offsets of `group` in the partitions `gone`, if the source confirms that they are
+/// gone and truemirror committed them.
 async fn remove(
     context: &MirrorContext,
     group: &Arc<str>,
@@ -133,8 +134,8 @@ async fn remove(
         return Ok(());
     }
 
-    // A commit goes only if the source still lacks it, and if the copy is the offset that
-    // truemirror has committed. So no progress of a consumer at the destination is lost.
+    // An offset is deleted only if it is still missing on the source, and the destination has the
+    // value that truemirror committed. So no consumer on the destination loses progress.
     removable.retain(|name, commit| {
         gone.contains(name)
             && !at_source.contains_key(name)
@@ -142,7 +143,7 @@ async fn remove(
                 .is_some_and(|own| own.has(name.partition, commit.offset))
     });
 
-    // Kafka also removes the commits of a deleted topic. Its copy stays, and needs them.
+    // Kafka also removes the offsets of a deleted topic. Its copy stays, and still needs them.
     let mirrored = removable
         .keys()
         .filter_map(|name| {
@@ -183,7 +184,7 @@ fn delete_request(
         .with_topics(topics.collect())
 }
 
-/// A refusal that lasts is only logged.
+/// A non-retriable error is only logged.
 async fn send_deletion(
     context: &MirrorContext,
     group: &Arc<str>,

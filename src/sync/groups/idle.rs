@@ -1,5 +1,6 @@
-//! Spares the destination most reads of groups whose commits do not change. Must not send a
-//! request.
+//! Reduces the load of consumer offset sync on the destination. A group is *idle* if its offsets
+//! were in sync and have not changed on the source since. Each round reads only some of the idle
+//! groups from the destination, in rotation. This file sends no requests.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,18 +9,18 @@ use std::sync::Arc;
 use super::offsets::{Offsets, OffsetsByGroup};
 use super::scope::Scope;
 
-/// So many idle groups are compared in each round, in turn: brokers forget offsets, and operators
+/// How many idle groups each round compares again, because brokers expire offsets and operators
 /// delete groups.
 const COMPARED: usize = 500;
 
-/// The groups that had equal commits at both clusters.
+/// The groups whose offsets were in sync at their last comparison.
 #[derive(Default)]
 pub(super) struct IdleGroups {
     round: u64,
     equal: BTreeMap<Arc<str>, Comparison>,
 }
 
-/// The last comparison of a group's commits.
+/// The last comparison of a group's offsets.
 struct Comparison {
     round: u64,
     digest: u64,
@@ -34,8 +35,8 @@ fn digest(offsets: &Offsets) -> u64 {
 }
 
 impl IdleGroups {
-    /// Removes the groups that a round need not compare from the commits of the source. Only a
-    /// periodic round for all groups leaves any out.
+    /// Removes the groups that a round need not compare from the source's offsets. Only a periodic
+    /// round for all groups skips any.
     pub(super) fn leave_out_of(&mut self, scope: &Scope, at_source: &mut OffsetsByGroup) {
         match scope {
             Scope::All => self.leave_out(at_source),
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_groups_are_compared_in_turn_and_a_new_commit_at_once() {
+    fn idle_groups_are_compared_in_rotation_and_changed_groups_immediately() {
         let at = |offset| {
             Offsets::from([(
                 TopicPartition::new("t", 0),

@@ -1,7 +1,10 @@
-//! Corrects the consumer offsets that the destination has from before a repair or a change of
-//! direction. Rewinds a group that consumed records which the log no longer has, and restores the
-//! offsets that Kafka deleted with a recreated topic. Must not read the source or apply the group
-//! filter, because any group on the destination could skip records.
+//! Corrects *inherited* consumer offsets: those that the destination has from before a repair or a
+//! change of direction. It rewinds a group that consumed records which the log no longer has, and
+//! restores the offsets that Kafka deleted with a recreated topic. The offsets that such a group
+//! must be moved to are stored in its state record as its *limits*.
+//!
+//! It ignores the group filter and does not read the source, because any group on the destination
+//! could skip records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,30 +49,31 @@ struct Groups {
     is_complete: bool,
 }
 
-/// A group that must go back in a topic: its record has limits.
+/// A group that must be rewound in a topic, because its record has limits.
 struct Rewind {
     topic: Arc<str>,
     group: Arc<str>,
     record: OwnCommits,
-    /// The commits of this round.
+    /// The offsets to commit in this round.
     commits: Offsets,
     progress: Progress,
     /// A consumer has committed in one of these partitions since the repair.
     has_resumed: bool,
 }
 
-/// How far the commits of a round bring a group. A topic has the last variant among its partitions.
+/// How far this round's offsets bring a group. The progress of a topic is the highest variant among
+/// its partitions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Complete,
-    /// The group has a safe commit at the end of a copy that has not reached its limit yet.
+    /// The group has a safe offset at the end of a log that has not grown back to its limit yet.
     AwaitsCopy,
-    /// The group may lack a commit, because a log is unknown.
+    /// The group may be missing an offset, because a log's range is unknown.
     Unknown,
 }
 
 impl Rewind {
-    /// The partitions in which the group has lost its commit with the topic.
+    /// The partitions in which the group's offset was deleted along with the topic.
     fn lost_partitions(&self, offsets: &Offsets) -> Vec<TopicPartition> {
         let partitions = self.record.limits.keys();
         let names = partitions.map(|partition| TopicPartition::of(&self.topic, *partition));
@@ -80,7 +84,7 @@ impl Rewind {
         names.filter(is_lost).collect()
     }
 
-    /// Chooses the commits that move the group to its limits, and adds them to its record.
+    /// Chooses the offsets that move the group to its limits, and adds them to its record.
     fn choose_commits(&mut self, group: &Group, logs: &Logs, desired: DesiredState) {
         for (partition, limit) in self.record.limits.clone() {
             let name = TopicPartition::of(&self.topic, partition);
@@ -117,7 +121,8 @@ impl Rewind {
             return None;
         };
 
-        // Clients can have appended to a stopped topic, so its end says nothing about the copy.
+        // Clients may have appended to a stopped topic, so its end offset does not show how far it
+        // was mirrored.
         let is_stopped = desired == DesiredState::Stopped;
         let mut safe = log.clone();
         if is_stopped {
@@ -144,15 +149,15 @@ fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
     record.is_some_and(|record| record.recreating.is_some())
 }
 
-/// True for a topic that was stopped, and whose offsets belong to its clients. A stop that still
-/// adds partitions has its last round ahead.
+/// True for a stopped topic whose offsets now belong to its clients. If a stop is still adding
+/// partitions, its last round is yet to come.
 pub(super) fn is_given_back(record: &TopicValue) -> bool {
     record.desired == DesiredState::Stopped
         && (record.last_round_made || (record.stop_adds.is_none() && !record.is_to_be_given_back()))
 }
 
-/// The topics whose commits can be taken over now, each with the ends of its logs at the start of
-/// the copy.
+/// The topics whose inherited offsets can be taken over now, each with its log end offsets from
+/// when mirroring started.
 pub(super) fn due(
     context: &MirrorContext,
     records: &GroupRecords,
@@ -162,7 +167,7 @@ pub(super) fn due(
     topics
 }
 
-/// Records the inherited commits, and moves groups back. Returns false if there was nothing to do.
+/// Records the inherited offsets, and rewinds groups. Returns false if there was nothing to do.
 pub(super) async fn take_over(
     context: &MirrorContext,
     records: &mut RoundRecords,
@@ -177,7 +182,7 @@ pub(super) async fn take_over(
         return Ok(false);
     }
 
-    // Any group can have commits in an inherited topic.
+    // Any group can have offsets in an inherited topic.
     let is_needed = |group: &str| !topics.is_empty() || waiting.contains(group);
     let groups = read_groups(context, is_needed, &records.groups(), stats).await;
 
@@ -188,8 +193,8 @@ pub(super) async fn take_over(
     Ok(true)
 }
 
-/// Ends the limits of the groups that only wait for a copy to grow, if they have commits
-/// `at_source`. The copy of these commits moves them on.
+/// Clears the limits of groups that are only waiting for a log to grow, if they have offsets in
+/// `at_source`. Normal offset sync advances them from then on.
 ///
 /// A group that has not moved with its topic keeps its limits: its offset on the source is the one
 /// that the switch has left there, and does not show its progress since.
@@ -217,8 +222,8 @@ pub(super) async fn leave_to_copy(
             && let Some(offsets) = at_source.get(group)
             && let Some(record) = own_commits(&records.all, topic, group)
         {
-            // The copy commits nothing in a topic with limits, so one copied partition ends them
-            // all. The other partitions keep their safe commits.
+            // Offset sync commits nothing in a topic with limits, so one synced partition clears
+            // them all. The other partitions keep their safe offsets.
             let mut of_topic = offsets.iter().filter(|(name, _)| name.topic == *topic);
             if of_topic.any(|(name, committed)| is_synced(group, name, committed.offset)) {
                 let mut record = record.clone();
@@ -230,7 +235,7 @@ pub(super) async fn leave_to_copy(
     records.write(changes).await
 }
 
-/// The groups that must go back, except in topics whose repair is not over.
+/// The groups that must be rewound, except in topics that are still being repaired.
 fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
     all_commits(records)
         .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_cut(context, topic))
@@ -297,8 +302,8 @@ async fn read_groups(
     }
 }
 
-/// A record for each group with commits in these topics. The record of a topic goes last, when all
-/// groups are known.
+/// A record for each group with offsets in these topics. The record of a topic is removed last,
+/// once all groups are known.
 fn inherit(
     records: &GroupRecords,
     topics: &BTreeMap<Arc<str>, OffsetsByPartition>,
@@ -311,13 +316,13 @@ fn inherit(
                 continue;
             };
 
-            // A known record is written again: the topic can have been inherited once more since,
-            // with the same ends.
+            // An existing record is written again, because the topic may have been inherited a
+            // second time with the same end offsets.
             let own = own_commits(records, &topic, name)
                 .cloned()
                 .unwrap_or_else(|| {
                     let mut own = OwnCommits::inherited(offsets, ends);
-                    // A share group also remembers acknowledged records behind its start offset. It
+                    // A share group also remembers acknowledged records after its start offset. It
                     // forgets them when the offset is set.
                     if group.kind == GroupKind::Share {
                         own.limits.clone_from(ends);
@@ -335,8 +340,8 @@ fn inherit(
     changes
 }
 
-/// Adds the groups that have lost commits and are not listed. Kafka forgets a group with its last
-/// commit.
+/// Adds the groups that lost their offsets and are no longer listed. Kafka drops a group along with
+/// its last offset.
 async fn find_forgotten(
     context: &MirrorContext,
     due: &[Rewind],
@@ -362,7 +367,7 @@ async fn find_forgotten(
     }
 }
 
-/// Chooses the commits of the groups that have limits.
+/// Chooses the offsets for the groups that have limits.
 async fn plan_rewinds(
     context: &MirrorContext,
     records: &GroupRecords,
@@ -451,7 +456,7 @@ async fn move_back(
     records.write(changes).await
 }
 
-/// Reports the responses to the commits of a group. False if the next round must commit again.
+/// Reports the responses to a group's offset commit. False if the next round must commit again.
 fn is_settled(
     context: &MirrorContext,
     rewind: &Rewind,

@@ -1,5 +1,7 @@
-//! At a stop, moves copied groups without a valid commit to the start of the log. A trim can have
-//! overtaken a commit since the last round. Must not need the source.
+//! When a topic is stopped, resets synced groups that have no valid offset on the destination to
+//! the log start offset, so that they do not skip to the end through `auto.offset.reset`. An offset
+//! can have become invalid since the last sync, because the log start offset has advanced. This
+//! works without the source, which may be down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,9 +50,9 @@ fn partitions_by_group<'c>(
     partitions
 }
 
-/// Moves groups without a valid commit to the start of the log, where they can repeat records but
-/// skip none. Leaves out the share groups in `shares`, because their brokers do that. `are_copied`
-/// is true if the source's last commits have arrived.
+/// Moves groups without a valid offset to the log start offset, where they may reprocess records
+/// but skip none. Skips the share groups in `shares`, because brokers do this for them.
+/// `are_copied` is true if the source's final offsets were synced.
 pub(super) async fn repair(
     context: &MirrorContext,
     copies: &Copies,
@@ -59,8 +61,8 @@ pub(super) async fn repair(
 ) -> Result<(), RoundError> {
     let passing = |error: Unavailable| RoundError::Passing(error.to_string());
     let mut records = RoundRecords::read(context).await.map_err(passing)?;
-    // A silent source has ended the last round before its groups got the commits of a repair. The
-    // periodic rounds report and retry a commit that fails here.
+    // If the source was unreachable, the last round ended before it rewound the groups of a
+    // repaired topic. If a commit fails here, the periodic rounds report and retry it.
     take_over(context, &mut records, &mut RoundStats::default())
         .await
         .map_err(passing)?;
@@ -107,7 +109,7 @@ pub(super) async fn repair(
         }
     }
 
-    // No later round needs to know these commits.
+    // No later round needs to know about these offsets.
     let mut forgotten = OurOffsets::new();
     commit(
         context,

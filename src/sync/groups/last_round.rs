@@ -1,5 +1,7 @@
-//! Requests the last round of a stopped topic from the loop that syncs groups. Must not send a
-//! request.
+//! Before a stopped topic becomes writable, its consumer offsets are synced one final time: the
+//! *last round*. This file has the channel through which a stop requests that round from the offset
+//! sync loop, and its timeouts. Requests that arrive together share one round, which `stop_round`
+//! runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,20 +11,20 @@ use tokio::time::timeout;
 use tracing::warn;
 use truemirror_domain::failover::source_liveness::RECORDS;
 
-/// The time limit for the last copy of a topic's commits.
+/// The timeout for the final sync of a topic's consumer offsets.
 pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 
-/// A stop waits this much longer for the repair of invalid commits. A coordinator of the
-/// destination can be moving.
+/// How much longer a stop waits for invalid offsets to be reset. A group coordinator on the
+/// destination may be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 
-/// The time limit of a last round with its repair. Its commits can first wait for other topics of
-/// the stop, as long as these wait for their source.
+/// The timeout for a last round, including the reset of invalid offsets. Its offsets may first wait
+/// for other topics of the stop, for as long as those wait for the source.
 pub(super) const WHOLE_ROUND: Duration = RECORDS
     .saturating_add(LAST_ROUND)
     .saturating_add(REPAIR_LIMIT);
 
-/// The most topics of one round.
+/// The maximum number of topics in one round.
 const TOGETHER: usize = 4_096;
 
 /// How long a round waits for the request of one more topic.
@@ -46,7 +48,7 @@ impl LastRound {
         (Self(sender), receiver)
     }
 
-    /// Requests a last round of this topic. Returns when the round is over, or at its time limit.
+    /// Requests a last round for this topic. Returns when the round is over, or times out.
     pub async fn of(&self, topic: &Arc<str>) {
         let (done, wait) = oneshot::channel();
         let request = (Arc::clone(topic), done);
@@ -57,7 +59,7 @@ impl LastRound {
             }
         };
 
-        // The round first waits for a source that has answered during the stop.
+        // The round first waits for the source, if it has responded during the stop.
         let limit = RECORDS + WHOLE_ROUND;
         if timeout(limit, requested).await.is_err() {
             warn!(%topic, ?limit, "{UNCHECKED}");

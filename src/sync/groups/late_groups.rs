@@ -1,5 +1,8 @@
-//! Carries the offsets that the groups of a switch have in topics that moved earlier. Must not
-//! decide about an offset: `domain::migration::late_offsets` does.
+//! In a migration, topics move in several switches. A group that stays on the old cluster can keep
+//! consuming a topic that has already moved, and its offsets there are no longer synced. When a
+//! later switch moves that group's other topics, this file *carries* those offsets to the new
+//! cluster, up to the point where both logs are identical. `domain::migration::late_offsets`
+//! decides about each offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -297,7 +300,7 @@ impl LateGroups<'_> {
             ranges.insert(name, *new_log.start()..recorded.end.min(*new_log.end()));
         }
 
-        // A mirror notices the record of a forgotten producer only at its next append.
+        // A mirror notices a record from a forgotten producer only at its next append.
         let mismatches = compare_all(comparisons).await;
         for (name, range) in &mut ranges {
             match (mismatches.get(name), copied_ends.get(name)) {

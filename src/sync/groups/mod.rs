@@ -1,13 +1,13 @@
-//! Syncs committed offsets of consumer groups: reads them at the source and commits them at the
-//! destination, so that a consumer that moves there continues where it was. Must not touch record
-//! data. Must not decide which offset to commit: `domain::groups` does.
+//! Syncs consumer offsets: reads them on the source and commits them on the destination, so that a
+//! consumer that moves there resumes where it left off. `domain::groups` decides which offset to
+//! commit. No record data is changed here.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the
-//! committed offsets of the source's groups, fifty groups in a request. If they differ, the
-//! source's offset waits for the records that were written before it (`commit_wait`). It is then
-//! cut to the range of the destination's log and committed from outside the group. A group with
-//! members refuses such a commit. The state topic says which commits there are truemirror's
-//! (`domain/groups/own_commits.rs`). Groups that commit often get rounds in between (`busy`).
+//! One loop per mirror runs on the mirror's coordinator. A round reads the offsets of the source's
+//! groups on both clusters, fifty groups per request. If they differ, the source's offset first
+//! waits until the records written before it are mirrored (`commit_wait`). It is then clamped to
+//! the destination's log and committed from outside the group, which brokers reject if the group
+//! has members. The state topic records which offsets truemirror committed
+//! (`domain/groups/own_commits.rs`). Groups that commit often get extra rounds (`busy`).
 
 mod busy;
 mod carry;
@@ -49,8 +49,8 @@ use self::scope::Scope;
 pub use self::switch_rounds::{SwitchRoundRequest, SwitchRounds};
 use crate::jobs::context::MirrorContext;
 
-/// Syncs the selected groups until the mirror stops. If `settings` turn the sync off, only moves
-/// groups back after a truncation.
+/// Syncs the selected groups until the mirror stops. If `settings` turn the sync off, it only
+/// rewinds groups after a truncation.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
@@ -63,8 +63,8 @@ pub async fn run(
     let interval = settings.interval;
     let mut job = OffsetCopy::new(context, upstream, settings);
 
-    // This loop does not use `jobs::periodic::repeat`, because the end of the mirror must not
-    // cancel a last round: the stop of the topic would take that for the end of the round.
+    // This loop does not use `jobs::periodic::repeat`, because shutting down the mirror must not
+    // cancel a last round: the topic's stop would mistake that for the round having completed.
     let mut next_round_at = Instant::now();
     loop {
         let round = async {

@@ -1,6 +1,7 @@
-//! Compares the offsets that the source's groups have committed at both clusters. Says which
-//! offsets to check, which to commit, and which records must precede the commits. Must not send a
-//! request. Must not decide about one offset: `domain::groups` does.
+//! Compares each group's committed offsets on the source and the destination, and tracks which
+//! offsets on the destination truemirror committed itself, as opposed to a consumer. From that it
+//! derives the offsets to commit, and the state records to write beforehand. It sends no requests,
+//! and `domain::groups` has the rules for a single offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use truemirror_kafka::consumer_groups::offsets::{Committed, Logs};
 
 use super::records::Change;
 
-/// An offset that was committed this long ago is committed again: brokers forget offsets that
-/// nobody renews (`offsets.retention.minutes`).
+/// An offset is committed again after this time, because brokers expire offsets that nobody renews
+/// (`offsets.retention.minutes`).
 const RENEWED_AFTER: Duration = Duration::from_secs(3_600);
 
-/// Commits in flight at the same time. A broker responds to a commit only after its replication.
+/// The number of OffsetCommit requests in flight. A broker responds only once the offsets are
+/// replicated.
 pub(super) const COMMITS_AT_ONCE: usize = 32;
 
 /// The committed offsets of one group.
@@ -32,7 +34,7 @@ pub(super) type OffsetsByGroup = BTreeMap<Arc<str>, Offsets>;
 /// The offsets of one group at the destination.
 #[derive(Debug)]
 pub(super) struct DestinationGroup {
-    /// The broker that takes its commits.
+    /// The group's coordinator.
     pub(super) coordinator: BrokerId,
     pub(super) offsets: Offsets,
 }
@@ -50,7 +52,7 @@ pub(super) fn by_topic(offsets: &Offsets) -> BTreeMap<Arc<str>, TopicOffsets> {
     topics
 }
 
-/// The commits of one group in one topic.
+/// What truemirror has committed for one group in one topic.
 #[derive(Debug)]
 struct Tracked {
     tracker: Tracker,
@@ -99,7 +101,7 @@ impl OurOffsets {
         Some(self.known.get(group)?.get(&name.topic)?)
     }
 
-    /// Forgets the commits whose record has changed or is gone.
+    /// Forgets the offsets whose state record has changed or is gone.
     pub(super) fn forget_outdated(&mut self, records: &GroupRecords) {
         self.known.retain(|group, topics| {
             retain_recorded(group, topics, records);
@@ -107,8 +109,8 @@ impl OurOffsets {
         });
     }
 
-    /// Starts to track the commits of the round's groups, as the state topic describes them. Leaves
-    /// out a topic of a group until its inherited commits are taken over: nothing is committed
+    /// Starts tracking the offsets of the round's groups, as the state topic describes them. Skips
+    /// a group's topic until its inherited offsets are taken over, so that nothing is committed
     /// there.
     pub(super) fn load(
         &mut self,
@@ -213,8 +215,8 @@ impl OurOffsets {
                 }
             };
 
-            // Consumers that work in parallel list the finished records in the metadata, counted
-            // from the offset. With another offset they would skip records.
+            // Parallel consumers list their completed records in the metadata, relative to the
+            // offset. With a different offset they would skip records.
             let metadata = if offset == committed.offset {
                 Arc::clone(&committed.metadata)
             } else {
@@ -222,8 +224,8 @@ impl OurOffsets {
             };
             let target = Committed { offset, metadata };
 
-            // An offset is cut if the destination's log is too short for it. Every round checks a
-            // cut offset, and commits it only if it changes or must be renewed.
+            // An offset is clamped if the destination's log is too short for it. Every round checks
+            // a clamped offset, and commits it only if it changes or must be renewed.
             if !known.stands_at(name.partition, offset) || current != Some(&target) {
                 commits.insert(name.clone(), target);
             }
@@ -231,8 +233,8 @@ impl OurOffsets {
         (commits, ahead)
     }
 
-    /// Takes a group's offsets at the destination, and the commits that will follow. Returns the
-    /// records to write first.
+    /// Notes a group's offsets on the destination, and those that are about to be committed.
+    /// Returns the state records to write first.
     pub(super) fn intend(
         &mut self,
         group: &Arc<str>,
@@ -253,7 +255,7 @@ impl OurOffsets {
         changes.collect()
     }
 
-    /// Takes a commit that the destination has accepted.
+    /// Notes that the destination has accepted an offset commit.
     pub(super) fn note_accepted(&mut self, group: &str, name: &TopicPartition) {
         let topics = self.known.get_mut(group);
         let known = topics.and_then(|topics| topics.get_mut(&name.topic));
@@ -329,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_offset_is_committed_once_wherever_the_log_begins_and_ends() {
+    fn an_unchanged_offset_is_committed_only_once_even_if_it_is_clamped() {
         for (source, log, committed) in [(50, (0, 100), 50), (10, (40, 100), 40), (90, (0, 70), 70)]
         {
             let mut mirror = Mirror::new();
@@ -341,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_offset_is_committed_again_wherever_the_log_ends() {
+    fn an_expired_offset_is_committed_again_even_if_it_is_clamped() {
         for (log, committed) in [((0, 100), 50), ((0, 30), 30)] {
             let mut mirror = Mirror::new();
             for lost in [Offsets::new(), at(7), Offsets::new()] {
@@ -353,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn new_metadata_is_copied_beside_the_offset_that_it_was_written_for() {
+    fn commit_metadata_is_synced_only_with_the_exact_source_offset() {
         let mut mirror = Mirror::new();
         let mut next = |message, log| {
             let committed = mirror.round_with(&with(42, message), log)?;
@@ -368,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inherited_commit_waits_for_its_record_and_then_follows_the_source() {
+    fn an_inherited_offset_is_synced_only_after_the_group_is_rewound() {
         let topic = partition().topic;
         let log = (0, 200);
         let key = commits_key(&topic, &"g".into());
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_was_moved_back_follows_the_source_if_its_record_is_as_before() {
+    fn a_rewound_group_follows_the_source_even_if_its_state_record_is_unchanged() {
         let mut mirror = Mirror::new();
         let log = (0, 100);
         assert_eq!(mirror.round(58, log), Some(58));
@@ -401,7 +403,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_offset_is_renewed_before_brokers_forget_it() {
+    async fn an_offset_is_committed_again_before_brokers_expire_it() {
         let mut mirror = Mirror::new();
         let log = (40, 100);
         for (source, committed) in [(50, 50), (10, 40)] {

@@ -1,5 +1,8 @@
-//! Keeps a note in the state topic for each topic whose copy can lack the output of a written
-//! commit. `status` and `failover` name these topics. Must not decide which topics these are.
+//! Offset sync normally waits until the records written before an offset are mirrored. If a topic
+//! lags for too long, it is *passed*: offsets are synced without waiting for it, so a failover may
+//! lose an application's output there. This file keeps a note in the state topic for each such
+//! topic, so that `status` and `failover` can name it. `commit_wait` decides which topics these
+//! are.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +21,7 @@ pub(super) struct PassedTopics {
     written: TopicNames,
     /// The state topic may have these notes. The read model can be behind.
     possible: TopicNames,
-    /// The notes of these topics follow from the marks of this process.
+    /// The topics whose notes this process now maintains from its own marks.
     adopted: TopicNames,
 }
 
@@ -27,15 +30,15 @@ impl PassedTopics {
         self.possible.is_empty()
     }
 
-    /// Takes over the notes of an earlier process or turn, except those of the `left_out` topics.
-    /// Returns their topics.
+    /// Takes over the notes of an earlier process or period of mirroring, except those of the
+    /// `left_out` topics. Returns their topics.
     pub(super) fn adopt(&mut self, context: &MirrorContext, left_out: &TopicNames) -> TopicNames {
         // A topic that was stopped keeps its note for the operator.
         for known in [&mut self.written, &mut self.possible, &mut self.adopted] {
             known.retain(|topic| !left_out.contains(topic));
         }
 
-        // A model that is read only in part can lack the partitions of a noted topic.
+        // A partially loaded model may be missing the partitions of a noted topic.
         let model = context.states.model();
         if !model.is_loaded() {
             return TopicNames::new();
@@ -49,7 +52,8 @@ impl PassedTopics {
         new
     }
 
-    /// Gives the note to exactly these topics. After an error no commit may pass their marks.
+    /// Makes exactly these topics have the note. After an error, no offset that passes them may be
+    /// committed.
     pub(super) async fn record(
         &mut self,
         context: &MirrorContext,

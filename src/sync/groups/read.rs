@@ -1,4 +1,5 @@
-//! Reads the groups of a cluster, and their offsets. Must not commit.
+//! The reads of consumer offset sync: lists the groups on destination brokers, and fetches the
+//! committed offsets of given groups from their coordinators. Nothing is committed here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

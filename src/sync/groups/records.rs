@@ -1,5 +1,6 @@
-//! The records about a mirror's groups during one round: read at its start, and kept up to date
-//! with its writes. Must not choose the records to write.
+//! A cache of a mirror's state records about consumer groups, such as which offsets truemirror has
+//! committed. It is read from the state topic at the start of a sync round, and kept up to date
+//! with that round's writes. The caller chooses what to write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ impl RoundRecords {
             return Ok(());
         }
 
-        // The coordinator refuses the write if the inherited topics have changed since the read.
+        // The coordinator rejects the write if the inherited topics have changed since the read.
         let inherited = inherited_topics(&self.all);
         let is_written = self
             .states

@@ -1,5 +1,7 @@
-//! One round of the copy of commits: reads both clusters, has the commits chosen, and writes them
-//! behind their records. Must not repeat a round that has failed.
+//! One round of consumer offset sync. It reads the committed offsets on both clusters, lets
+//! `choice` pick the ones to commit, records them in the state topic, and then commits them on the
+//! destination. A `Scope` says which groups and topics the round covers. Retrying a failed round is
+//! up to the caller.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -39,11 +41,11 @@ use crate::jobs::source_topics::{topic_ids, unchanged};
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// A periodic round goes on without a coordinator of the source that takes longer for a response.
+/// A periodic round skips a source group coordinator that takes longer than this to respond.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// After so many incomplete listings in a row, one round waits for the whole request timeout. The
-/// groups of a coordinator that is always slow are then copied too.
+/// After this many incomplete listings in a row, one round waits for the full request timeout, so
+/// that the groups of a consistently slow coordinator are synced too.
 const SHORT_WAITS: u32 = 5;
 
 /// The job that copies the committed offsets of one mirror.
@@ -56,7 +58,7 @@ pub(super) struct OffsetCopy {
     seen: SeenCommits,
     idle: IdleGroups,
     carrier: Carrier,
-    /// The topics with inherited commits, as this job saw them last.
+    /// The topics with inherited offsets, as this job last saw them.
     inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     pub(super) started_at: Instant,
     swept_at: Instant,
@@ -66,7 +68,7 @@ pub(super) struct OffsetCopy {
     listed_groups: Option<BTreeSet<Arc<str>>>,
     /// The incomplete listings since the last complete one, or since the last long wait.
     short_waits: u32,
-    /// See [`RoundStats::has_uncopied_commits`]. The age of these commits is unknown.
+    /// See [`RoundStats::has_uncopied_commits`]. The age of those offsets is unknown.
     has_uncopied_commits: bool,
     logged_others: bool,
 }
@@ -93,9 +95,9 @@ impl OffsetCopy {
         }
     }
 
-    /// Waits until the next round is due, or until a topic has new inherited commits: its groups
-    /// must go back at once. The round for all groups is due at `all_at`. Returns the scope of the
-    /// round.
+    /// Waits until the next round is due, or until a topic has new inherited offsets, because its
+    /// groups must be rewound immediately. The round for all groups is due at `all_at`. Returns the
+    /// scope of the round.
     pub(super) async fn wait(&mut self, all_at: Instant) -> Scope {
         let is_reachable = self.context.source_contact.view().reachable;
         let (until, scope) = match self.commit_wait.next_round() {
@@ -132,14 +134,15 @@ impl OffsetCopy {
         }
     }
 
-    /// Forgets the partitions whose last round has ended. A later copy into them is another one.
+    /// Forgets the partitions whose last round has ended. If they are mirrored again, tracking
+    /// starts from scratch.
     pub(super) fn forget_stopped(&mut self) {
         let copies = Scope::All.copies(&self.context);
         self.seen.retain(&copies);
         self.same_logs.retain(|name| copies.contains_key(name));
     }
 
-    /// Succeeds only if every commit has arrived.
+    /// Succeeds only if every offset was synced.
     pub(super) async fn switch_round(
         &mut self,
         topics: BTreeSet<Arc<str>>,
@@ -167,8 +170,8 @@ impl OffsetCopy {
             self.context.jobs.show_repeats(None);
             self.context.jobs.show_commit_age(None);
 
-            // A coordinator also loads its state again after a lost response, and then goes on with
-            // a stop.
+            // A coordinator also reloads its state after a lost response, and then continues with a
+            // stop.
             let reason = "this process does not coordinate the mirror now";
             return Some(Err(RoundError::Passing(reason.to_owned())));
         }
@@ -193,8 +196,8 @@ impl OffsetCopy {
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
         self.commit_wait.begin_round();
         let mut records = RoundRecords::read(&self.context).await?;
-        // This must precede the move of groups: the new record of a group can equal its record
-        // from before the truncation.
+        // This must happen before groups are rewound, because a group's new record can equal its
+        // record from before the truncation.
         self.ours.forget_outdated(&records.all);
         let asks_all_groups = !matches!(scope, Scope::Busy(_));
         let took_over =
@@ -208,10 +211,10 @@ impl OffsetCopy {
             self.sweep(&mut records).await?;
         }
 
-        // The source's contact reports an unreachable source.
+        // An unreachable source is already reported through `source_contact`.
         let is_reachable = self.context.source_contact.view().reachable;
-        // A model that is read only in part can lack partitions for which a commit must wait. A
-        // stop cannot wait for it.
+        // A partially loaded model may be missing partitions that an offset must wait for. A stop
+        // cannot wait for it to load.
         let knows_copies = !is_periodic || self.context.states.model().is_loaded();
         let has_copies = self.settings.sync && knows_copies && !copies.is_empty();
         if !has_copies || !is_reachable {
@@ -275,7 +278,8 @@ impl OffsetCopy {
         Ok(true)
     }
 
-    /// A round without commits. The notes of earlier rounds go when their copies have caught up.
+    /// A round with nothing to commit. It removes the notes about lagging topics that have caught
+    /// up.
     async fn follow_marks(
         &mut self,
         scope: &Scope,
@@ -289,8 +293,8 @@ impl OffsetCopy {
         self.commit_wait.record(&self.context).await
     }
 
-    /// Compares the commits `at_source` with those at the destination, and writes the ones that need
-    /// not wait.
+    /// Compares the offsets in `at_source` with those on the destination, and commits the ones that
+    /// need not wait.
     #[truemirror_host::boxed]
     async fn copy_commits(
         &mut self,
@@ -330,7 +334,7 @@ impl OffsetCopy {
             .await?;
         self.retain_in_scope(&mut commits, scope, copies);
 
-        // Any other round can be cut short, and the reads that follow must see its commits.
+        // Any other round can be cancelled, and later reads must see the offsets that it committed.
         let lanes = match scope {
             Scope::Switching(_) => CommitLanes::for_burst(commits.len()),
             Scope::All | Scope::Busy(_) | Scope::Stopped(_) => CommitLanes::SHARED,
@@ -355,8 +359,8 @@ impl OffsetCopy {
             .noted_topics(NoteKind::Switched, &self.context.mirror)
     }
 
-    /// A group that has not moved with its topic goes on reading the copy. The offset that the
-    /// switch has left on the source is outdated, and must not replace that progress.
+    /// A group that has not moved with its topic keeps consuming the mirrored topic. The offset
+    /// that the switch left on the source is outdated, and must not replace that progress.
     fn leave_out_staying_groups(
         &self,
         pending: &mut OffsetsByGroup,
@@ -391,8 +395,8 @@ impl OffsetCopy {
         });
     }
 
-    /// In a pair, removes the copies of commits that the source has lost. After a failed request
-    /// `at_source` is incomplete, and a missing commit proves nothing.
+    /// In a pair, deletes synced offsets that have disappeared from the source. After a failed
+    /// request `at_source` is incomplete, so a missing offset proves nothing.
     async fn follow_deletions(
         &mut self,
         copies: &Copies,
@@ -413,8 +417,8 @@ impl OffsetCopy {
         }
     }
 
-    /// Remembers the groups whose commits are equal at both clusters, so later rounds skip them.
-    /// Returns the other groups.
+    /// Remembers the groups whose offsets are in sync, so that later rounds skip them. Returns the
+    /// other groups.
     fn note_idle_groups(
         &mut self,
         at_source: OffsetsByGroup,
@@ -452,7 +456,7 @@ impl OffsetCopy {
         records.write(changes.collect()).await
     }
 
-    /// Drops the commits for topics that were stopped or paused during the round.
+    /// Drops the offsets of topics that were stopped or paused during the round.
     fn retain_in_scope(
         &self,
         commits: &mut OffsetsByGroup,
@@ -495,7 +499,7 @@ impl OffsetCopy {
         let switched = self.switched_topics();
         given_back.retain(|topic, ()| !switched.contains(topic));
 
-        // A record with limits stays, because its group must still be moved back.
+        // A record with limits stays, because its group must still be rewound.
         let outdated = all_commits(&records.all).filter(|(topic, group, own)| {
             own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
         });
@@ -575,7 +579,7 @@ impl OffsetCopy {
                     }
                 };
 
-                // A group without finished commits may be about to commit in these topics.
+                // A group without stable offsets may be about to commit in these topics.
                 let is_new = offsets.is_empty();
                 let uncopied: Vec<_> = offsets
                     .extract_if(.., |name, _| !copied.contains(name))

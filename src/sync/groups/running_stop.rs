@@ -1,8 +1,10 @@
-//! Tells the topics of a running stop from those of earlier stops. Must not send a request.
+//! Distinguishes the topics of a switch or failover in progress from topics that were stopped
+//! earlier, for the final sync of consumer offsets. It sends no requests.
 //!
-//! The topics of one stop have their last rounds one after the other. An output whose last round is
-//! over must still hold back the commits in an input whose last round comes later. But the source
-//! of a topic that was stopped long ago can have any records, and they are no output.
+//! The topics of one stop get their final sync one after another. Offsets in an application's input
+//! topic must wait for its output topic to be mirrored, even if that output has already had its
+//! final sync. But they must not wait for a topic that was stopped long ago: its source may have
+//! any number of records that will never be mirrored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! Finds out whether the source's offsets still mean the records of the copies. A source that has
-//! lost the end of a log gives the same offsets to other records, and its groups can commit them
-//! before the owner of the partition has noticed. Must not change a state.
+//! Checks that an offset still refers to the same record on both clusters, before it is synced. A
+//! source that has lost the end of a log assigns the same offsets to new records, and its groups
+//! can commit them before the mirror notices the divergence. So the destination's last record is
+//! looked up on the source, once per leader epoch. No state is changed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,8 +19,8 @@ use truemirror_verify::last_record::is_in_original;
 
 use crate::jobs::context::MirrorContext;
 
-/// The time limit of one partition, and of all partitions of a round. The last round of a topic
-/// must end soon.
+/// The timeouts for one partition, and for all partitions of a round. They are short because a stop
+/// waits for its last round.
 pub(super) const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -71,7 +72,7 @@ impl SameLogs {
         mismatches
     }
 
-    /// Forgets the partitions that do not fit.
+    /// Keeps only the partitions that `fits` accepts.
     pub(super) fn retain(&mut self, fits: impl Fn(&TopicPartition) -> bool) {
         self.0.retain(|name, _| fits(name));
     }

@@ -1,4 +1,6 @@
-//! Chooses the partitions and groups whose committed offsets a round syncs. Must not send a request.
+//! Defines which partitions and groups a round of consumer offset sync covers: everything that is
+//! mirrored, only the groups that commit often, or the topics of a stop or switch. It sends no
+//! requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

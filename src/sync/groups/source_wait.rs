@@ -1,5 +1,6 @@
-//! Waits for a source that has answered during a stop, before the last round of groups. Must not
-//! copy a commit.
+//! Delays the final sync of consumer offsets during a stop until the source responds, if it has
+//! responded earlier in that stop. A brief outage then does not leave groups with stale offsets,
+//! while a failover from a dead source does not wait. This file only probes the source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use truemirror_kafka::cluster::Topics;
 
 use crate::jobs::context::MirrorContext;
 
-/// The time limit of one request, which is repeated.
+/// The timeout for one probe, which is then retried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
-/// Returns when the source answers, or when no stop of these topics owes it a wait. Without the
-/// last round, groups read records again, and a new group has no offset.
+/// Returns when the source responds, or when no stop of these topics needs to wait for it any
+/// longer. Without the final sync, groups reprocess records, and a new group has no offset.
 pub(super) async fn until_answer(context: &MirrorContext, topics: &[Arc<str>]) {
     let began_at = Instant::now();
     let is_owed_wait = || {

@@ -1,5 +1,5 @@
-//! Counts the results of one round about groups, and keeps its most important error. Must not send
-//! a request.
+//! Collects the results of one round of consumer offset sync: counters for the log and the metrics,
+//! and the most serious error, which becomes the outcome of the round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -27,14 +27,14 @@ pub(super) struct RoundStats {
     pub(super) committed: u64,
     /// Groups with members at the destination.
     pub(super) active: u64,
-    /// Groups with an open transactional commit at the source.
+    /// Groups with a pending transactional offset commit on the source.
     pub(super) unstable: u64,
     /// Offsets that are higher at the destination because another client committed them.
     pub(super) ahead: u64,
-    /// Offsets that groups have read since the last round.
+    /// The number of records that groups would have reprocessed after a failover before this round.
     pub(super) repeats: i64,
-    /// The round leaves out a commit: its partition is PAUSED, for example, or its group has members
-    /// on the destination.
+    /// True if the round skips an offset, for example because its partition is PAUSED, or its group
+    /// has members on the destination.
     pub(super) has_uncopied_commits: bool,
     pub(super) failed: u64,
     /// The groups for which a group or topic permission is missing.
@@ -43,9 +43,9 @@ pub(super) struct RoundStats {
     pub(super) unequal: BTreeSet<Arc<str>>,
     /// For each topic outside the mirror that synced groups read: one of these groups.
     pub(super) other_inputs: BTreeMap<Arc<str>, Arc<str>>,
-    /// Why a commit waits for a later round, without an error.
+    /// Why an offset waits for a later round, if that is not an error.
     pub(super) deferred: Option<String>,
-    /// The first of the errors that last longest.
+    /// The first error of the most persistent kind.
     failure: Option<Failure>,
     /// The first request without a response.
     unreached: Option<String>,
@@ -57,7 +57,7 @@ struct Failure {
     end: FailureEnd,
 }
 
-/// What ends an error. A later variant lasts longer.
+/// What resolves an error. Later variants are more persistent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FailureEnd {
     Retry,
@@ -109,8 +109,8 @@ impl RoundStats {
         });
     }
 
-    /// Counts a group that cannot get its `commits`, because it has members at the destination. If
-    /// it is behind them, it would handle records twice after a switch.
+    /// Counts a group whose `commits` cannot be applied, because it has members on the destination.
+    /// If it is behind those offsets, it would process records twice after a switch.
     pub(super) fn has_members(
         &mut self,
         destination: &str,
@@ -137,7 +137,7 @@ impl RoundStats {
         }
     }
 
-    /// Adds the commits and the errors of a part of the round.
+    /// Adds the number of committed offsets and the errors from a part of the round.
     pub(super) fn add_results(&mut self, part: Self) {
         self.committed += part.committed;
         let failed = self.failed + part.failed;
@@ -148,7 +148,7 @@ impl RoundStats {
         self.failed = failed;
     }
 
-    /// Counts an error that a later round may not have.
+    /// Counts a retriable error.
     pub(super) fn note_retriable(&mut self, message: String) {
         self.note(Failure {
             message,
@@ -180,8 +180,7 @@ impl RoundStats {
         }
     }
 
-    /// Counts a request without a result. The cluster's contact reports an unreachable broker, once
-    /// for all jobs.
+    /// Counts a failed request. An unreachable broker is reported elsewhere, once for all jobs.
     pub(super) fn unreached(&mut self, what: &str, error: &GroupCallError) {
         if let GroupCallError::Refused { api, code } = error {
             return self.note(Failure {
@@ -248,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_an_error_of_the_job_for_which_a_switch_waits() {
+    fn active_members_fail_a_periodic_round_but_are_retriable_for_a_switch() {
         let mut stats = RoundStats::default();
         stats.note_retriable("loading".to_owned());
         stats.note_members("members".to_owned());

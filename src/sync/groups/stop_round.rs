@@ -1,5 +1,6 @@
-//! The last round of stopped topics: copies their last commits if the source responds, and leaves no
-//! group outside of their logs. Must not wait for a dead source.
+//! The *last round* of offset sync, which runs when topics are stopped and before they become
+//! writable. It syncs the final consumer offsets if the source responds, and then makes sure that
+//! no synced group is left with an offset outside the log. It never waits for a dead source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +20,12 @@ use crate::jobs::RoundError;
 /// Pause before a last round is repeated, because a coordinator moves or loads.
 const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 
-/// Most tries of a last round in which a broker does not respond.
+/// The maximum number of attempts at a last round in which a broker does not respond.
 const LAST_ROUND_TRIES: u32 = 4;
 
 impl OffsetCopy {
-    /// No later round repairs the last round of a topic, so it is repeated after a retriable error.
-    /// True if all commits have arrived. `last_error` outlives a cancellation of this call.
+    /// No later round makes up for a topic's last round, so it is repeated after a retriable error.
+    /// True if all offsets were synced. `last_error` survives a cancellation of this call.
     async fn copy_last_commits(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
         let mut unreached_rounds = 0_u32;
         while unreached_rounds < LAST_ROUND_TRIES {
@@ -79,8 +80,8 @@ impl OffsetCopy {
         }
     }
 
-    /// Copies the last commits of stopped topics if the source responds, and leaves no copied group
-    /// outside of their logs.
+    /// Syncs the final offsets of stopped topics if the source responds, and leaves no synced group
+    /// with an offset outside their logs.
     async fn last_round(&mut self, scope: &Scope) {
         let mut last_error = None;
         let (is_copied, wait_reason) = loop {

@@ -1,4 +1,5 @@
-//! Requests the last commits of a switch from the loop that syncs groups. Must not send a request.
+//! The channel through which a planned switch asks the offset sync loop to sync the consumer
+//! offsets of its topics immediately, and learns whether all of them were synced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ pub struct SwitchRoundRequest {
     pub(super) done: oneshot::Sender<Result<(), RoundError>>,
 }
 
-/// Requests rounds that succeed only if every commit has arrived.
+/// Requests rounds that succeed only if every offset was synced.
 #[derive(Clone, Debug)]
 pub struct SwitchRounds(mpsc::Sender<SwitchRoundRequest>);
 
@@ -24,7 +25,7 @@ impl SwitchRounds {
         (Self(sender), receiver)
     }
 
-    /// The caller sets the time limit.
+    /// The caller sets the timeout.
     pub async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
         let (done, result) = oneshot::channel();
         // If the loop has ended, `done` is dropped.

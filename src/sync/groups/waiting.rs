@@ -1,5 +1,7 @@
-//! The commits of the source that wait for their marks. Must not send a request. Must not decide
-//! when the marks are reached: `domain::groups::marks` does.
+//! The queues of source offsets that cannot be synced yet. An offset waits until the destination
+//! has reached its *marks*: the source's log end offsets at the time it was read. It is then
+//! *cleared*, and may be committed. `domain::groups::marks` decides when the marks are reached.
+//! This file sends no requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +12,8 @@ use truemirror_kafka::consumer_groups::offsets::Committed;
 
 use super::invalid_commits::commit_of;
 
-/// The most waiting commits of a group in a partition. A further one replaces the newest.
+/// The maximum number of waiting offsets for a group and partition. Another one replaces the
+/// newest.
 const MOST_COMMITS: usize = 64;
 
 /// True if the source's offset covers work that the destination's offset does not. Parallel
@@ -21,19 +24,20 @@ pub(super) fn is_ahead(source: &Committed, destination: Option<&Committed>) -> b
         .is_none_or(|destination| source.offset >= destination.offset && source != destination)
 }
 
-/// A commit as one round has read it.
+/// A committed offset as one round read it.
 #[derive(Debug)]
 pub(super) struct ReadCommit {
     pub(super) commit: Committed,
     pub(super) read_at: Instant,
-    /// The group did not have this commit at that time. `None` if this process had not asked yet.
+    /// A time at which the group had not committed this offset yet. `None` if this process had not
+    /// read the group before.
     pub(super) made_after: Option<Instant>,
 }
 
-/// The commits of one group in one partition that are ahead of the destination.
+/// The offsets of one group in one partition that are ahead of the destination.
 #[derive(Debug, Default)]
 pub(super) struct CommitQueue {
-    /// The newest commit that may be written.
+    /// The newest offset that may be committed.
     cleared: Option<Committed>,
     /// The oldest comes first.
     waiting: VecDeque<ReadCommit>,
@@ -42,8 +46,8 @@ pub(super) struct CommitQueue {
 }
 
 impl CommitQueue {
-    /// A round has found the group at `offset`. Higher commits are forgotten: the group was moved
-    /// back, and must read these records again.
+    /// Notes that a round found the group at `offset`. Higher offsets are dropped, because the
+    /// group was rewound and must read those records again.
     pub(super) fn see(&mut self, offset: i64, now: Instant) {
         self.seen_at = Some(now);
         self.cleared.take_if(|cleared| cleared.offset > offset);
@@ -54,7 +58,7 @@ impl CommitQueue {
         !self.waiting.is_empty()
     }
 
-    /// Adds a commit. Returns false if an earlier round has read it already.
+    /// Adds an offset. Returns false if an earlier round has already read it.
     pub(super) fn push(&mut self, mut read: ReadCommit) -> bool {
         let newest = self.waiting.back().map(|newest| &newest.commit);
         if newest.or(self.cleared.as_ref()) == Some(&read.commit) {
@@ -85,7 +89,7 @@ impl WaitingCommits {
         queues.entry(name.clone()).or_default()
     }
 
-    /// For each group and partition with waiting commits: the oldest of them.
+    /// The oldest waiting offset of each group and partition that has any.
     pub(super) fn oldest(&self) -> impl Iterator<Item = (&Arc<str>, &TopicPartition, &ReadCommit)> {
         self.0.iter().flat_map(|(group, queues)| {
             let queues = queues.iter();
@@ -93,7 +97,7 @@ impl WaitingCommits {
         })
     }
 
-    /// Ends the wait of the commits that were read before `waiting_from`; without it, of all.
+    /// Clears the offsets that were read before `waiting_from`, or all of them if it is `None`.
     pub(super) fn clear(&mut self, waiting_from: Option<Instant>) {
         let is_cleared = |read: &ReadCommit| waiting_from.is_none_or(|from| read.read_at < from);
         for queue in self.0.values_mut().flat_map(BTreeMap::values_mut) {
@@ -103,10 +107,11 @@ impl WaitingCommits {
         }
     }
 
-    /// The newest commit that the group may have at the destination, where it has `current`.
+    /// The newest offset that the group may have on the destination, where it currently has
+    /// `current`.
     ///
-    /// A consumer without a commit applies `auto.offset.reset`, and can skip to the end. So such a
-    /// group gets offset 0, which the caller raises to the start of the log.
+    /// A consumer without a committed offset applies `auto.offset.reset`, and may skip to the end.
+    /// So such a group gets offset 0, which the caller raises to the log start offset.
     pub(super) fn allowed(
         &self,
         group: &str,
@@ -120,8 +125,8 @@ impl WaitingCommits {
         newest.or(current).cloned().unwrap_or_else(|| commit_of(0))
     }
 
-    /// Forgets the commits of groups that no round has found ahead `since` then, except in the
-    /// partitions that are `kept`.
+    /// Drops the offsets of groups that no round has found ahead of the destination after `since`,
+    /// except in the partitions that `kept` accepts.
     pub(super) fn forget_unseen(&mut self, since: Instant, kept: impl Fn(&TopicPartition) -> bool) {
         self.0.retain(|_, queues| {
             queues.retain(|name, queue| queue.seen_at >= Some(since) || kept(name));
@@ -144,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_commit_that_stands_for_more_work_waits() {
+    fn a_source_offset_is_ahead_if_it_is_higher_or_has_new_metadata() {
         for (source, destination, waits) in [
             (commit(5, ""), None, true),
             (commit(5, ""), Some(commit(4, "")), true),
@@ -157,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_gets_its_newest_cleared_commit_unless_it_was_moved_back() {
+    fn a_group_gets_its_newest_released_offset_unless_it_was_rewound() {
         let (group, name) = (Arc::from("billing"), TopicPartition::new("orders", 0));
         let begin = Instant::now();
         let at = |second| begin + Duration::from_secs(second);

@@ -1,17 +1,18 @@
-//! The age of the groups' commits at the destination: the work that a failover repeats. It grows
-//! between two rounds, and while rounds fail or hang. Must not send a request.
+//! Computes how stale the consumer offsets on the destination are, which is the amount of work that
+//! groups would repeat after a failover. The age grows between sync rounds, and while rounds fail
+//! or hang.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The facts of the last round about the age.
+/// The timestamps from the last round from which the age is computed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommitAge {
-    /// The destination can lack the commits that were made after this time. `None` if all groups
-    /// are quiet, and have equal commits at both clusters.
+    /// The destination may be missing offsets that were committed after this time. `None` if all
+    /// groups are idle and in sync.
     pub(crate) behind_since: Option<Instant>,
-    /// The beginning of the last round without an error that has asked all groups.
+    /// The start of the last successful round that read all groups.
     pub(crate) all_asked_at: Instant,
     /// The time between two such rounds.
     pub(crate) interval: Duration,
@@ -21,7 +22,7 @@ impl CommitAge {
     pub(crate) fn now(&self) -> Duration {
         let behind_for = self.behind_since.map(|since| since.elapsed());
 
-        // Once a round is missing, nothing shows that the quiet groups are still quiet.
+        // Once a round is overdue, there is no evidence that the idle groups are still idle.
         let unasked_for = self.all_asked_at.elapsed();
         let is_round_missing = unasked_for > self.interval.saturating_mul(2);
 

@@ -1,4 +1,5 @@
-//! The mirror that the periodic jobs work for. Must not do a job.
+//! Defines `MirrorContext`, which all periodic jobs of a mirror share: the clients for both
+//! clusters, the state topic, the metrics, common timeouts and the shutdown token.
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,9 +31,9 @@ pub struct MirrorContext {
     pub source_contact: Arc<Contact>,
     /// Whether the destination responds.
     pub destination_contact: Arc<Contact>,
-    /// The id that the source must have; absent: the id that the mirror was begun with.
+    /// The cluster ID that the source must have. If `None`, the ID that the mirror started with.
     pub source_cluster_id: Option<Arc<str>>,
-    /// How far each topic is.
+    /// How far each topic has been prepared for mirroring.
     pub topics: watch::Receiver<Arc<TopicSet>>,
     /// The state topic.
     pub states: Handle,
@@ -75,15 +76,15 @@ impl MirrorContext {
         }
     }
 
-    /// False if the pair of the mirror copies quotas and configs of groups. Two directions would
-    /// undo each other's changes.
+    /// False if the reverse mirror is the one that copies quotas and group configs. Two directions
+    /// would undo each other's changes.
     pub(crate) fn copies_cluster_settings(&self) -> bool {
         let pairing = self.states.pairing(&self.mirror);
         pairing.is_none_or(|pairing| pairing.copies_cluster_settings())
     }
 
-    /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic
-    /// whose desired state fits.
+    /// True if the source is the cluster that the mirror started with, and the mirror has a topic
+    /// whose desired state satisfies `fits`.
     #[doc(hidden)]
     pub fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
         let model = self.states.model();

@@ -1,5 +1,6 @@
-//! The outcomes of the jobs of one mirror: each round is counted, and a failure is logged once and
-//! shown. Must not run a job.
+//! Tracks the outcomes of a mirror's periodic sync jobs, such as those for configs, consumer
+//! offsets and ACLs. Each run of a job (a *round*) updates the metrics and the status, and a
+//! failure is logged once instead of in every round. `periodic` and `rounds` run the jobs.
 
 pub(crate) mod commit_age;
 pub mod context;
@@ -26,14 +27,14 @@ use self::reads::LastReads;
 /// Why a round did not do all of its work. The next round tries again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoundError {
-    /// A broker does not respond. The contact of its cluster reports that.
+    /// A broker is not responding. This is reported once for the cluster, not by each job.
     Unreached(String),
-    /// A broker cannot respond now, for example while a coordinator loads. It is logged only if it
-    /// lasts.
+    /// A retriable error, for example while a coordinator is loading. It is logged only if it
+    /// persists.
     Passing(String),
-    /// An operator should read this error: it says what was refused, and what to do.
+    /// An error that needs an operator. It says what was rejected, and what to do.
     Failed(String),
-    /// Like `Failed`, but the log has it already.
+    /// Like `Failed`, but already logged.
     Said(String),
 }
 
@@ -109,19 +110,19 @@ impl Jobs {
         std::mem::take(&mut self.last_reads().has_news)
     }
 
-    /// Takes the topics whose final configs the destination would not accept.
+    /// Stores the topics whose final configs the destination would not accept.
     #[doc(hidden)]
     pub fn validated_final_configs(&self, blockers: Vec<Difference>) {
         self.last_reads().validated_final_configs(blockers);
     }
 
-    /// Takes the reason why the producer IDs of both clusters may overlap.
+    /// Stores the reason why the producer IDs of both clusters may overlap.
     #[doc(hidden)]
     pub fn compared_producer_ids(&self, doubt: Option<Difference>) {
         self.last_reads().compared_producer_ids(doubt);
     }
 
-    /// Ends the error of a job that has no work now, and so no round that could succeed.
+    /// Clears the error of a job that has no work now, and so has no round that could succeed.
     pub(crate) fn clear_error(&self, job: JobName) {
         self.last_reads().forget(job);
 
@@ -236,8 +237,8 @@ impl Jobs {
             .unwrap_or_else(PoisonError::into_inner) = age;
     }
 
-    /// The age of the groups' commits at the destination; `None` unless this process copies them and
-    /// knows it.
+    /// The age of the consumer offsets on the destination; `None` unless this process syncs them
+    /// and knows it.
     #[doc(hidden)]
     pub fn commit_age(&self) -> Option<Duration> {
         let age = self

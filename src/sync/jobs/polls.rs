@@ -1,4 +1,5 @@
-//! Paces the polls for a change that brokers or other processes make. Must not poll.
+//! Backoff with jitter and a deadline, for code that polls until a broker or another process has
+//! applied a change. The caller does the polling.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Keeps what the jobs have last read on both clusters, so that the verdict need not read it again.
-//! Must not judge a difference.
+//! Caches the differences between the clusters and the failures that the sync jobs last found, so
+//! that the readiness check behind `status` need not read them again. The `readiness` crate
+//! evaluates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +26,8 @@ pub(crate) struct LastReads {
     final_configs: Option<Dated<Vec<Difference>>>,
     /// Why the producer IDs of both clusters may overlap.
     producer_ids: Option<Difference>,
-    /// The other site should not wait for the next regular comparison.
+    /// True if something changed that the other site should learn before the next regular
+    /// comparison.
     pub(super) has_news: bool,
 }
 
@@ -57,12 +59,13 @@ impl<T> Dated<T> {
 }
 
 impl LastReads {
-    /// Takes the differences that a round has found, before it has changed anything.
+    /// Stores the differences that a round found, before it changed anything.
     pub(crate) fn compared(&mut self, job: JobName, differences: Vec<Difference>) {
         self.comparisons.insert(job, Dated::now(differences));
     }
 
-    /// Takes a round for all groups. `unequal` is `None` if it could not read all of them.
+    /// Stores the result of a round for all groups. `unequal` is `None` if it could not read all of
+    /// them.
     pub(crate) fn compared_groups(
         &mut self,
         unequal: Option<BTreeSet<Arc<str>>>,

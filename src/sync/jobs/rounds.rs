@@ -1,5 +1,6 @@
-//! Jobs that report the outcome of each round. They run in the process that coordinates the mirror;
-//! every round has a deadline. Must not know the job.
+//! The generic runner for sync jobs whose outcomes appear in the status and the metrics. It runs a
+//! job only in the process that coordinates the mirror, on a schedule or on request, and gives each
+//! run (a *round*) a deadline.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -17,9 +18,9 @@ use crate::jobs::periodic::{Pause, Periodic, repeat};
 /// When the rounds of a job run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
-    /// From the end of one round to the begin of the next.
+    /// The time from the end of one round to the start of the next.
     pub(crate) interval: Duration,
-    /// A round that takes longer is given up.
+    /// A round that takes longer is cancelled.
     pub(crate) deadline: Duration,
 }
 
@@ -59,7 +60,7 @@ pub(crate) async fn run_rounds(
     repeat(context, runner).await;
 }
 
-/// Takes the outcome of a requested round.
+/// Receives the outcome of a requested round.
 pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 
 impl Jobs {
@@ -68,7 +69,7 @@ impl Jobs {
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
-        // ACLs come twice, because only the second round removes an ACL.
+        // The ACL job runs twice, because only the second round removes an ACL.
         let jobs = [
             JobName::Acls,
             JobName::Quotas,
@@ -116,7 +117,7 @@ impl<R: ReportedJob> Runner<'_, R> {
             return Ok(());
         }
 
-        // A model that is read only in part may show a stopped topic as mirrored.
+        // A partially loaded model may show a stopped topic as mirrored.
         context.states.model().until_loaded().await;
 
         let late = || RoundError::Failed(format!("the sync took longer than {deadline:?}"));

@@ -1,6 +1,6 @@
-//! Checks whether both clusters still have the mirrored topics. Configs and committed offsets are
-//! requested by name, and a name may belong to another topic since the last listing. Must not
-//! handle a missing topic: `sync::topics` does.
+//! Checks by topic ID that both clusters still have the mirrored topics. Configs and consumer
+//! offsets are requested by name, and a topic may have been recreated under that name since the
+//! last listing. `sync::topics` handles topics that are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! Follows stops that wait for new partitions of the source, and ends their wait. Must not decide
-//! how long a stop waits: `domain::failover::additions` does.
+//! When a topic is stopped, the source may have partitions that the destination does not have yet.
+//! The stop waits until they are created and being mirrored, so that their records are not lost.
+//! This file tracks those waits, and ends them. `domain::failover::additions` decides how long a
+//! stop may wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +46,7 @@ impl Additions {
         self.listing_began = Some(Instant::now());
     }
 
-    /// Takes a listing of the source. A listing that began before a stop says nothing about this
+    /// Handles a listing of the source. A listing that began before a stop says nothing about that
     /// stop.
     pub(super) fn on_listed(&mut self, source: &Listing) {
         let began = self.listing_began;

@@ -1,4 +1,6 @@
-//! Lets the steps of many topics share their requests. Must not know a request.
+//! Combines the admin requests of many topics into one. Each topic is prepared by its own task,
+//! which adds its item to an open batch and awaits the shared response. The mechanism is generic;
+//! `requests` defines the actual requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +16,7 @@ const GATHER: Duration = Duration::from_millis(2);
 /// larger requests.
 const BEHIND_PREVIOUS: Duration = Duration::from_secs(1);
 
-/// A controller refuses a request that writes more than 10,000 records to its metadata log.
+/// A controller rejects a request that writes more than 10,000 records to its metadata log.
 const MOST_METADATA_RECORDS: usize = 5_000;
 
 struct OpenBatch<T, R> {
@@ -24,8 +26,8 @@ struct OpenBatch<T, R> {
     response: WeakShared<BoxFuture<'static, Arc<R>>>,
 }
 
-/// The requests of one kind that still take items, by their receiver. A request leaves after all of
-/// its items have come, so its response is as new as that of a single request.
+/// The open batches of one request type, by receiver. A request is sent after all its items were
+/// added, so its response is as fresh as that of an individual request.
 pub(super) struct RequestBatches<T, R>(Mutex<BTreeMap<String, OpenBatch<T, R>>>);
 
 impl<T, R> Default for RequestBatches<T, R> {
@@ -35,8 +37,8 @@ impl<T, R> Default for RequestBatches<T, R> {
 }
 
 impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
-    /// The response to a request that includes `item`. The item makes the controller write so many
-    /// `metadata_records`. Only the `send` of a request's first item is used.
+    /// The response to a request that includes `item`. `metadata_records` is how many records the
+    /// item makes the controller write. Only the `send` of a request's first item is used.
     pub(super) fn join<F: Future<Output = R> + Send>(
         &self,
         receiver: &str,

@@ -1,5 +1,7 @@
-//! Records that a topic is compacted, and where its logs ended when that changed. Must not compare
-//! logs.
+//! Keeps a note in the state topic that a topic is compacted, or up to which offsets it once was.
+//! Each cluster compacts on its own, so their logs can have different holes even after
+//! `cleanup.policy` has changed. The note tells later log comparisons not to count those holes as
+//! divergence.
 
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ use truemirror_kafka::offsets::OffsetKind;
 use super::context::Context;
 use super::step_error::StepError;
 
-/// Opens the note of a compacted source topic. Must come before the copy is compacted too.
+/// Opens the note of a compacted source topic. Must happen before the destination topic becomes
+/// compacted too.
 pub(super) async fn note_compaction(
     context: &Context,
     topic: &Arc<str>,
@@ -25,8 +28,8 @@ pub(super) async fn note_compaction(
     context.set_note(topic, note).await
 }
 
-/// Closes an open note. Must come after the leaders of both clusters have ended the compaction: no
-/// cleaner touches later offsets then.
+/// Closes an open note. Must happen after the leaders on both clusters have turned compaction off,
+/// so that no cleaner touches later offsets.
 pub(super) async fn note_end_of_compaction(
     context: &Context,
     topic: &Arc<str>,
@@ -46,8 +49,8 @@ pub(super) async fn note_end_of_compaction(
         return context.remove_note(topic, NoteKind::Compacted).await;
     }
 
-    // A partition without a leader must not hold up the copy of the others. The note then stays
-    // open until the next hold, which removes nothing: comparisons only accept more holes
+    // A partition without a leader must not delay mirroring of the others. The note then stays open
+    // until the overrides are next applied. That is harmless: comparisons only accept more holes
     // meanwhile.
     let requests = &context.requests;
     let ends = requests.ends(&context.source, topic, OffsetKind::HighWatermark);

@@ -1,5 +1,6 @@
-//! The clusters and settings of a mirror, and its records in the state topic. Must not send a
-//! request about a topic to a cluster.
+//! Defines the `Context` that all code for creating, configuring and repairing a mirror's topics
+//! shares: both clusters, the settings, and accessors for each topic's record and notes in the
+//! state topic. It sends no requests about topics to the clusters; `requests` and `describe` do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,8 +56,8 @@ impl Context {
         }
     }
 
-    /// True if this process coordinates the mirror: the coordinator creates, widens and holds
-    /// topics.
+    /// True if this process coordinates the mirror. Only the coordinator creates topics, adds
+    /// partitions and applies config overrides.
     pub(super) fn coordinates(&self) -> bool {
         self.states.coordinates(&self.mirror)
     }
@@ -93,8 +94,8 @@ impl Context {
         self.record(topic).unwrap_or_default().desired
     }
 
-    /// The desired state for creating, widening and holding a topic. A topic counts as mirrored
-    /// while its stop waits for new partitions.
+    /// The desired state that governs creating a topic, adding partitions and applying overrides. A
+    /// topic counts as mirrored while its stop waits for new partitions.
     pub(super) fn prepared_for(&self, topic: &Arc<str>) -> DesiredState {
         let record = self.record(topic).unwrap_or_default();
         record.desired_of(PartitionState::Unknown)
@@ -106,8 +107,8 @@ impl Context {
             .is_some_and(|record| record.recreating.is_some())
     }
 
-    /// True if this process must still record that the copy of a pair is held. Without that record
-    /// a release by hand goes unnoticed.
+    /// True if this process must still record that a topic of a pair has its config overrides.
+    /// Without that record, their manual removal would go unnoticed.
     pub(super) fn must_note_hold(&self, topic: &Arc<str>) -> bool {
         self.pairing.is_some()
             && self.coordinates()
@@ -138,8 +139,8 @@ impl Context {
         self.pairing.is_some() || self.ask_earlier(|earlier| earlier.needs_approval(topic))
     }
 
-    /// By partition: the newest turn between the topics with these ids, as both state topics have
-    /// it now.
+    /// For each partition, the latest period of mirroring between the topics with these IDs,
+    /// according to both state topics.
     pub(super) fn newest_turns(
         &self,
         topic: &Arc<str>,

@@ -1,5 +1,6 @@
-//! Creates a topic at the destination, or adds partitions to it. Must not decide when:
-//! `domain::topics::desired` does.
+//! Creates a topic on the destination, or adds partitions to it. A new topic gets the source's
+//! configs, plus the overrides that mirroring needs. If the destination rejects that, the closest
+//! acceptable topic is created instead. `domain::topics::desired` decides when this is needed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,10 +78,10 @@ pub(super) async fn prepare(
     }
 }
 
-/// Creates a topic with the held configs. The configs to restore are written down first: the topic
-/// may be stopped before it is ever held. If the topic `was_refused` before, a request with
-/// `validate_only` comes first. Otherwise every retry would write a record and remove it again.
-/// This request counts against the quota, too.
+/// Creates a topic with its config overrides. The configs to restore are recorded first, because
+/// the topic may be stopped before it is ever mirrored. If the topic was rejected before
+/// (`was_refused`), a `validate_only` request comes first. Otherwise every retry would write a
+/// state record and remove it again. That request counts against the quota too.
 pub(super) async fn create(
     context: &Context,
     topic: &Arc<str>,
@@ -177,8 +178,8 @@ pub(super) async fn create(
         Err(error) => Some(step_error(error)),
     };
 
-    // If the topic was refused, or somebody else has created it, there is nothing to restore. Only
-    // a record that this call has made is removed.
+    // If the topic was rejected, or someone else created it, there is nothing to restore. Only a
+    // record that this call wrote is removed.
     if is_new && matches!(error, None | Some(StepError::Refused(_))) {
         context.remove_record(topic).await?;
     }
@@ -186,8 +187,9 @@ pub(super) async fn create(
     error.map_or(Ok(()), Err)
 }
 
-/// Creates a stopped topic that a recreation has deleted, with the configs of its record. Needs no
-/// source. False if the topic was never held: its record does not say then whether it is compacted.
+/// Creates a stopped topic that a repair has deleted, with the configs from its state record. Works
+/// without the source. False if the topic never had its overrides, because its record then does not
+/// say whether it is compacted.
 pub(super) async fn create_from_record(
     context: &Context,
     topic: &Arc<str>,
@@ -298,7 +300,7 @@ async fn create_closest(
     let topic = &wanted.topic.name;
     for concession in accepted.concessions {
         match concession {
-            // The sync of configs warns of it, and tries it again.
+            // Config sync warns about it, and retries it.
             Concession::LeftOut { key, value, .. } => info!(
                 %mirror, %topic, without = %format!("{key}={value}"),
                 "topic created without a config that the destination rejects"

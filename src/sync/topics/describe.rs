@@ -1,4 +1,5 @@
-//! Reads the metadata and the configs of one topic at either cluster. Must not change a topic.
+//! Read-only helpers for preparing a mirrored topic: they fetch its metadata and configs from
+//! either cluster, and wait until the partitions of a new topic have leaders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::step_error::{StepError, describe_refused};
 use crate::jobs::polls::Polls;
 use crate::jobs::source_topics::is_same;
 
-/// How long a created or widened topic may take until metadata shows all of its leaders; then the
+/// How long it may take until the metadata shows leaders for all new partitions. After that, the
 /// next round retries.
 const LEADERS_DEADLINE: Duration = Duration::from_secs(15);
 
@@ -40,7 +41,8 @@ pub(super) fn is_led(topic: &TopicMetadata) -> bool {
         .all(|partition| partition.leader.is_some())
 }
 
-/// The topic as the destination shows it once it has at least `partitions`, all of them led.
+/// Waits until the destination topic has at least `partitions` partitions, all with leaders, and
+/// returns its metadata.
 pub(super) async fn wait_for_leaders(
     context: &Context,
     topic: &Arc<str>,
@@ -116,7 +118,8 @@ pub(super) async fn destination_configs(
     configs.map_err(|refusal| describe_refused(&context.destination.tools(), topic, refusal))
 }
 
-/// The configs of the source's topic, without the values that a mirror into the source holds.
+/// The configs of the source topic, without any overrides that a mirror into the source has
+/// applied.
 pub(super) async fn source_configs(
     context: &Context,
     topic: &Arc<str>,

@@ -1,5 +1,8 @@
-//! Saves the records that only the destination has while their repair waits for approval, because
-//! retention does not wait. Must not change the topic itself: its clients may be right to use it.
+//! A repair that removes records from a diverged topic may wait a long time for approval, and
+//! retention could delete those records meanwhile. So an *early rescue* copies the records that
+//! exist only on the destination to the rescue topic during the wait, in repeated passes and up to
+//! a size limit. It never changes the topic itself, because its clients may still be using it
+//! legitimately.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -111,7 +114,7 @@ impl<'p> Pass<'p> {
             return Ok(());
         }
 
-        // Without the note, a replay would take the rescue topic for that of a finished repair.
+        // Without the note, a replay would mistake the rescue topic for that of a finished repair.
         self.record_progress().await?;
         let rescue = open_rescue(self.context, &self.subject, &self.rescue_topic).await?;
         let outcome = self.save(&rescue, unsaved).await;
@@ -197,7 +200,7 @@ impl<'p> Pass<'p> {
         outcome
     }
 
-    /// Fails if the partition is not saved up to its `end`, because the room is used up.
+    /// Fails if the partition was not saved up to its `end`, because the size limit is reached.
     fn note_saved(&mut self, index: i32, saved_end: i64, end: i64) -> Result<(), StepError> {
         self.progress
             .saved

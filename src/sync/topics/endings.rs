@@ -1,5 +1,7 @@
-//! Finds the records whose topics are gone, removes the mirror's ACLs of these names, and marks the
-//! records as ended. Must not decide: `domain::topics::ending` does.
+//! Cleans up after mirrored topics that no longer exist. It finds the state records whose topics
+//! are gone, removes the ACLs that the mirror created for those names, and marks the records as
+//! *ended*, which frees the name for a new topic. `domain::topics::ending` decides when a topic
+//! counts as gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,8 +68,8 @@ impl Endings {
         self.records.contains(name) || context.has_ended(name)
     }
 
-    /// Takes the listings of a round. A lagging broker can lack a topic, so a topic ends only if
-    /// two listings in a row lack it.
+    /// Handles the listings of a round. A broker with stale metadata can omit a topic, so a topic
+    /// ends only if it is missing from two consecutive listings.
     pub(super) fn on_listed(
         &mut self,
         context: &Arc<Context>,

@@ -1,5 +1,7 @@
-//! The events that the reconciler handles, and the effects that its parts return. Must not hold
-//! state.
+//! The messages of the *reconciler*, the event loop that brings a mirror's destination topics into
+//! their desired state. An `Event` is the result of asynchronous work, such as listing the clusters
+//! or a step for one topic. An `Effect` is what a component asks the reconciler to do next. This
+//! file only defines types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +26,8 @@ pub(super) enum Event {
         absent: BTreeSet<Arc<str>>,
     },
     StepEnded(Arc<str>, StepResult),
-    /// The topic was held a while ago. If another mirror wants it too, the state topic says so by
-    /// now.
+    /// The topic's config overrides were applied a moment ago. If another mirror wants the topic
+    /// too, the state topic shows that by now.
     Claimed(Arc<str>, Hold),
     /// A write to the state topic has ended.
     Written {
@@ -33,7 +35,7 @@ pub(super) enum Event {
     },
     /// The write that ends the wait of stops is over.
     AdditionsEnded,
-    /// The topics whose turn the mirror has taken.
+    /// The topics that the mirror has started to mirror after a change of direction.
     TurnsTaken(Result<BTreeSet<Arc<str>>, TurnError>),
     /// The write of the commands of a pair has ended.
     CommandsStored {
@@ -42,7 +44,7 @@ pub(super) enum Event {
     RoleChangesNoted,
     /// The topics whose repair waits have had a pass of their early rescue.
     RescuePassEnded,
-    /// A look at the copies of deleted topics, or the replacement of one, has ended.
+    /// A check of the copies of deleted topics, or the replacement of one, has finished.
     CopiesChecked(Checked),
     /// The sizes of the copies are measured. The next round repeats a measurement that has failed.
     Measured,
@@ -68,7 +70,8 @@ pub(super) struct Checked {
 }
 
 impl Event {
-    /// True if one topic has come a step further. Many such events can share one publication.
+    /// True if one topic has advanced by a step. The new state is published once for many such
+    /// events.
     pub(super) fn is_progress_of_topic(&self) -> bool {
         match self {
             Self::StepEnded(_, StepResult::Prepared { result, .. }) => result.is_ok(),
@@ -95,11 +98,13 @@ pub(super) enum ListingError {
 
 /// A step for one topic.
 pub(super) enum TopicWork {
-    /// Creates or widens the copy, so that it has the source's number of `partitions`.
+    /// Creates the destination topic or adds partitions, so that it has the source's number of
+    /// `partitions`.
     Prepare { partitions: i32, step: TopicAction },
-    /// Sets the configs under which the copy takes the source's records unchanged.
+    /// Applies the config overrides under which the destination accepts the source's records
+    /// unchanged.
     Hold,
-    /// Gives a stopped topic to its clients.
+    /// Restores the configs of a stopped topic, and makes it writable for clients.
     Restore,
     /// Repairs a copy that differs from its source.
     Recreate,
@@ -109,7 +114,7 @@ pub(super) enum TopicWork {
 pub(super) enum StepResult {
     Prepared {
         partitions: i32,
-        /// The step was to create or widen the topic.
+        /// True if the step was to create the topic or add partitions.
         is_mutation: bool,
         result: Result<Ready, StepError>,
     },

@@ -1,5 +1,8 @@
-//! Records the offsets that the former active cluster of a pair has removed before they were copied
-//! or rescued. Must not decide which offsets these are: `domain::failback::expired` does.
+//! After a failover, the former active cluster can hold records that were never mirrored. If its
+//! retention deletes them before they are rescued, they are lost. This file records those offsets
+//! when the reverse mirror starts or repairs the topic, so that `status` can report the loss.
+//! `domain::failback::expired` computes them. A *turn* is a period during which one direction of
+//! the pair mirrors the topic.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +21,7 @@ use truemirror_kafka::offsets::OffsetKind;
 use super::context::Context;
 use super::step_error::StepError;
 
-/// The moments at which the log starts of the destination show a loss.
+/// The points in time at which the destination's log start offsets can reveal a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moment {
     /// The mirror has not moved a log start in this turn.
@@ -105,7 +108,7 @@ pub(super) async fn note_lost(
         .await?)
 }
 
-/// The turn of the pair that the running turn of a partition has followed.
+/// The turn of the reverse mirror that preceded the current turn of a partition.
 fn turn_before(
     context: &Context,
     topic: &Arc<str>,

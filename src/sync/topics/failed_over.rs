@@ -1,6 +1,7 @@
-//! Keeps a mirror away from the topics and partitions that clients create at the destination after
-//! a failover. The old source can return with topics of the same names, or with topics that the
-//! mirror has missed. Must not send a request to a cluster.
+//! After a failover, keeps the mirror away from topics and partitions that clients create on the
+//! destination. The old source may come back with topics of the same names, or with topics that
+//! were never mirrored, and these must not be mirrored into a cluster that is now in production.
+//! Only the state topic is used; no other requests are sent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(super) struct FailedOver {
     /// True if the mirror has topics, and all of them are stopped. Never true in a pair, whose
     /// planner decides about new topics.
     all_stopped: bool,
-    /// The new topics that the log has named since all topics are stopped.
+    /// The new topics that have been logged since all topics were stopped.
     logged: BTreeSet<Arc<str>>,
 }
 
@@ -55,9 +56,9 @@ impl FailedOver {
         last.map(|last| last.saturating_add(1))
     }
 
-    /// True if the mirror must not create this new topic of the source: the destination belongs to
-    /// its clients since the failover. Records nothing, so the mirror begins with the topic as soon
-    /// as any topic is started.
+    /// True if the mirror must not create this new source topic, because the destination has
+    /// belonged to clients since the failover. Nothing is recorded, so the topic is mirrored as
+    /// soon as any topic is started.
     pub(super) fn defers(
         &mut self,
         context: &Context,
@@ -82,8 +83,8 @@ impl FailedOver {
         is_held_back
     }
 
-    /// True for an existing destination topic that the mirror finds only after its failover.
-    /// Records the topic as stopped, so that only `truemirror start` begins with it.
+    /// True for an existing destination topic that the mirror discovers only after its failover.
+    /// Records the topic as stopped, so that it is mirrored only after `truemirror start`.
     pub(super) fn leaves_to_clients(
         &self,
         context: &Context,

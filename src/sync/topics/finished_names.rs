@@ -1,6 +1,7 @@
-//! Tells a new topic from the finished topic of the same name, and has it mirrored if the
-//! destination has no topic of that name. A topic there may be in production, so only an operator
-//! starts that one.
+//! `truemirror finish` ends the mirroring of a topic permanently. This file detects that the source
+//! later has a new topic of the same name, and has it mirrored if the destination has no topic of
+//! that name. An existing destination topic may be in production, so only an operator can start
+//! mirroring into it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ enum Step {
 pub(super) struct FinishedNames(BTreeMap<Arc<str>, Step>);
 
 impl FinishedNames {
-    /// Takes the listings of a round. Only the mirror's coordinator may call this.
+    /// Handles the listings of a round. Only the mirror's coordinator may call this.
     pub(super) fn review(
         &mut self,
         context: &Arc<Context>,

@@ -1,6 +1,7 @@
-//! Takes over the write fence that a switch in the other direction has left at the destination:
-//! truemirror can write then, and clients still cannot. Must not decide whom to deny:
-//! `domain::topics::write_fence` does.
+//! A switch in the other direction may have left a write fence on the destination: an ACL that
+//! denies Write to all users. Before mirroring starts, this file takes it over, so that truemirror
+//! can write while clients still cannot. `domain::topics::write_fence` decides which principals to
+//! deny.
 //!
 //! A superuser adopts the ACL. Any other principal replaces it with deny ACLs for the named
 //! producers. These take effect first, so the topic is never unprotected. Stopping the topic
@@ -53,7 +54,7 @@ fn is_fenced(context: &Context, topic: &Arc<str>) -> bool {
 }
 
 /// Takes over the fence of this topic, if it has one. The same requests take over the fences of all
-/// other topics that the mirror has begun with.
+/// other topics that the mirror has started on.
 pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     if !is_fenced(context, topic) {
         return Ok(());

@@ -1,6 +1,7 @@
-//! Holds a topic: sets the configs under which brokers neither refuse, change nor delete copied
-//! records, and waits until every leader has them. Must not decide which configs:
-//! `domain::topics::desired` does.
+//! *Holds* a destination topic: applies the config overrides under which brokers do not reject,
+//! change or delete mirrored records, such as unlimited retention. It records the values to restore
+//! later, and waits until every leader has the overrides. The mirror's coordinator does this, and
+//! other processes wait for it. `domain::topics::desired` chooses the overrides.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ const HOLD_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Whether all leaders of a topic have the held configs in force.
 enum LeaderConfigs {
-    /// They have, and this is the smallest of their `max.message.bytes`.
+    /// They do. This is the smallest `max.message.bytes` among them.
     Held { max_message_bytes: usize },
     /// The text says why a leader does not count as holding them.
     NotHeld(String),
@@ -121,9 +122,9 @@ fn are_stopped(context: &Context, topic: &Arc<str>, partitions: i32) -> bool {
     })
 }
 
-/// The configs of the mirrored topic at the source. Gives up when the topic is stopped: its restore
-/// waits for this step, and a source that accepts connections and stays silent would delay it for
-/// the whole `request_timeout`. Nothing was changed yet, so the step may end here.
+/// The configs of the mirrored topic on the source. Gives up when the topic is stopped, because
+/// restoring its configs waits for this step, and an unresponsive source would delay that for the
+/// whole `request_timeout`. Nothing has been changed yet, so the step may end here.
 pub(super) async fn read_original(
     context: &Context,
     topic: &Arc<str>,
@@ -154,8 +155,8 @@ pub(super) async fn read_original(
     }
 }
 
-/// Puts the held configs in force and waits until every leader shows them. The configs to restore
-/// are written down first: the source may be gone when they are needed.
+/// Applies the config overrides and waits until every leader has them. The configs to restore are
+/// recorded first, because the source may be gone when they are needed.
 async fn hold(
     context: &Context,
     topic: &Arc<str>,
@@ -202,7 +203,8 @@ async fn hold(
         missing.dedup();
     }
 
-    // A config that is held already has lost its former value: take the recorded one.
+    // A config that is already overridden no longer shows its former value, so use the recorded
+    // one.
     let former_value = |key: &str| match recorded.iter().find(|(name, _)| **name == *key) {
         Some((_, value)) => value.clone(),
         None => destination.own.get(key).cloned(),
@@ -331,15 +333,15 @@ async fn ensure_restorable(
     Ok(())
 }
 
-/// Records that the commits at the destination date from before this copy, with the ends of the
-/// logs before the first append.
+/// Records that the consumer offsets on the destination predate this mirroring, along with the log
+/// end offsets before the first append.
 async fn inherit_commits(
     context: &Context,
     topic: &Arc<str>,
     partitions: i32,
 ) -> Result<(), StepError> {
-    // A recreation has recorded where the groups go on, and the ends of its empty topic would send
-    // them all to the start.
+    // A recreation has already recorded where the groups resume, and the end offsets of the empty
+    // topic would rewind them all to the start.
     let repaired = context.read_note(topic, NoteKind::Repaired).await?;
     if repaired.as_ref().is_some_and(Note::is_of_recreation) {
         return Ok(());

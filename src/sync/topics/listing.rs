@@ -1,4 +1,6 @@
-//! Lists the topics of both clusters for a round. Must not judge them.
+//! Fetches the topic metadata of both clusters at the start of each round of topic sync, and
+//! confirms by name which mirrored topics have disappeared from the source. The caller decides what
+//! to do with the listings.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use truemirror_wire::error_code::ErrorCode;
 use super::context::Context;
 use super::events::{Event, Listing, ListingError};
 
-/// `limit` is the time limit for the source.
+/// `limit` is the timeout for the source.
 pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: Duration) -> Event {
     let source = list_source(&context.source, limit).await;
     if let (Ok(listing), Some(pairing)) = (&source, &context.pairing) {
@@ -48,8 +50,8 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
     Event::Listed { listings, absent }
 }
 
-/// The mirrored topics that are missing in a `listing` of the source, and that it also calls
-/// unknown when it is asked by name.
+/// The mirrored topics that are missing from a `listing` of the source, and that it also reports as
+/// unknown when asked by name.
 async fn absent_topics(context: &Context, listing: &Metadata) -> BTreeSet<Arc<str>> {
     let model = context.states.model();
     let mut missing = model.pick_all_topics(&context.mirror, |record| {
@@ -66,7 +68,7 @@ async fn absent_topics(context: &Context, listing: &Metadata) -> BTreeSet<Arc<st
         .unwrap_or_default()
 }
 
-/// The names for which a cluster answers UNKNOWN_TOPIC_OR_PARTITION.
+/// The names for which a cluster returns UNKNOWN_TOPIC_OR_PARTITION.
 pub(super) async fn unknown_topics(
     cluster: &Cluster,
     names: Vec<Arc<str>>,

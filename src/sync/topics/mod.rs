@@ -1,10 +1,12 @@
-//! Reconciles the topics of one mirror: finds them at the source, creates and widens them at the
-//! destination, holds their configs, and publishes the state of each topic. Must not touch record
-//! data. Must not choose a topic's next step: `domain::topics::desired` does.
+//! The event loop that reconciles a mirror's topics. It discovers them on the source, creates them
+//! or adds partitions on the destination, *holds* them (applies the config overrides that mirroring
+//! needs), and publishes each topic's state to the data path. `domain::topics::desired` chooses a
+//! topic's next step. No records are mirrored here.
 //!
-//! A round lists both clusters, and a check reads the state topic. This file routes both to the
-//! parts, which own their state and return effects. A topic that needs requests gets a step:
-//! `create`, `hold`, `restore` or `recreate`. After an error the next round comes sooner.
+//! A *round* lists the topics of both clusters, and a *check* reads the state topic. This file
+//! routes both to components that own their state and return effects. Work that needs requests runs
+//! as a *step* for one topic: `create`, `hold`, `restore` or `recreate`. After an error, the next
+//! round comes sooner.
 
 mod additions;
 mod batches;
@@ -102,8 +104,8 @@ use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
 use crate::jobs::context::MirrorContext;
 
-/// The pause before a check of the state topic: many changes then need one check. A stop that waits
-/// is checked as often.
+/// The pause before a check of the state topic, so that one check covers many changes. A waiting
+/// stop is checked at the same interval.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
@@ -124,7 +126,7 @@ pub struct TopicsOptions {
     pub rescue: bool,
     /// How long the copy of a deleted topic is kept; `None` for indefinitely.
     pub keep_deleted: Option<Duration>,
-    /// The most offsets to fill before the source's log start offset.
+    /// The maximum number of offsets to fill before the source's log start offset.
     pub prefix_limit: i64,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.
@@ -139,7 +141,7 @@ pub struct TopicsOptions {
     pub last_round: Option<LastRound>,
     /// Removes the ACL that denies writes to a stopped topic.
     pub read_only: Arc<ReadOnly>,
-    /// Removes the end of logs. Absent without `[destination.takeover]`.
+    /// Truncates logs. `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
 }
 
@@ -159,12 +161,12 @@ pub enum TopicsError {
 }
 
 /// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`.
-/// Holds the configs of each topic that comes through `hold_wanted`, and checks them again if the
-/// topic comes again.
+/// Applies the config overrides of each topic received on `hold_wanted`, and rechecks them if it is
+/// received again.
 ///
 /// # Errors
-/// [`TopicsError`] if waiting cannot help. An unreachable cluster is no error: the loop waits for
-/// it without end.
+/// [`TopicsError`] if waiting cannot help. An unreachable cluster is not an error: the loop waits
+/// for it indefinitely.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
@@ -342,8 +344,8 @@ impl TopicReconciler {
         }
     }
 
-    /// A process can start together with a broker of its source. That broker's first responses lack
-    /// all topics, and must not pass for their deletion.
+    /// A process can start at the same time as a source broker. That broker's first responses
+    /// contain no topics, which must not be mistaken for their deletion.
     fn expect_source_topics(&self) {
         let held = self.context.pick(|record| record.is_held().then_some(()));
         if !held.is_empty() {
@@ -351,8 +353,8 @@ impl TopicReconciler {
         }
     }
 
-    /// The data path refreshes the metadata when a fetch fails. If that shows the deletion of a
-    /// topic, the next round need not wait for its time.
+    /// The data path refreshes the metadata when a fetch fails. If that shows that a topic was
+    /// deleted, the next round starts early.
     fn on_source_leaders(&mut self) {
         let leaders = self.context.source.leaders();
         let is_lost = |(name, topic): (&Arc<str>, &Topic)| {
@@ -525,9 +527,10 @@ impl TopicReconciler {
             self.schedule.check_after(CHECK_PAUSE);
         }
 
-        // A mirror in the other direction may have stopped. Its history and the end of a loop
-        // matter to topics that are not held. A mirror that stands by would list both clusters all
-        // the time; its check finds the end of the pair's turn.
+        // A mirror in the other direction may have stopped. Its history, and the end of a
+        // replication loop, matter to topics that do not have their overrides yet. A mirror that is
+        // standing by is left out, or it would list both clusters constantly. Its regular check
+        // notices when the reverse mirror stops.
         let stands_by = |name: &Arc<str>| {
             link == Some(Link::Mutual) && self.context.desired(name) == DesiredState::Stopped
         };
@@ -912,8 +915,8 @@ impl TopicReconciler {
         let context = &self.context;
         let begun = Instant::now();
         let topics = self.topics.iter().filter_map(|(name, topic)| {
-            // A topic that waits to be created has no work yet. A refused topic is published, so
-            // that operators see why.
+            // A topic that is waiting to be created has no work yet. A rejected topic is published,
+            // so that operators see why.
             if !topic.is_ready() && !matches!(topic.entry().gate, TopicGate::Failed { .. }) {
                 return None;
             }
@@ -953,7 +956,7 @@ impl TopicReconciler {
         self.publication = Publication::new(begun.elapsed(), partitions);
     }
 
-    /// Until this time, prepared and held topics wait to be published together.
+    /// Until this time, topics that have advanced wait to be published together.
     fn publish_at(&self) -> Instant {
         self.publication.next_at(self.steps.has_waiting())
     }

@@ -1,5 +1,7 @@
-//! Chooses the partitions of the destination at which a backlog looks for other producers. Must not
-//! send requests.
+//! While a mirror catches up on a backlog, it checks whether other producers are writing to the
+//! same destination brokers, so that it can slow down for them. This file picks the partitions to
+//! watch: a bounded sample per broker of the topics that truemirror does not write to. It sends no
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn each_leader_has_a_bounded_sample_of_other_topics() {
+    fn samples_a_bounded_number_of_unmirrored_partitions_per_leader() {
         let topics = [
             ("__consumer_offsets", topic(Some(1), 50)),
             ("mirrored", topic(Some(1), 3)),
@@ -89,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_sample_leaves_partitions_out() {
+    fn partitions_are_omitted_only_above_the_sample_size() {
         for (partitions, sampled) in [(499, 499), (501, SAMPLE), (1_001, SAMPLE)] {
             let metadata = Metadata {
                 topics: [("wide".into(), topic(Some(1), partitions))].into(),

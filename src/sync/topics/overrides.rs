@@ -1,5 +1,6 @@
-//! Sets the config overrides that a mirrored topic is missing. Must not choose them, nor wait for
-//! the leaders: `hold` does.
+//! Sets the config overrides that a destination topic needs for mirroring and does not have yet. If
+//! the destination rejects them, it finds the closest values that are accepted. `hold` chooses the
+//! overrides, and waits until the leaders have them.
 
 use std::sync::Arc;
 

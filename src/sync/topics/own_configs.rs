@@ -1,5 +1,7 @@
-//! Carries the configs that no mirror copies, such as `min.insync.replicas`, from a deleted
-//! destination topic to the new topic. Must not delete or create a topic.
+//! When a repair deletes and recreates a destination topic, this file preserves the configs that
+//! belong to the destination and are never synced from the source, such as `min.insync.replicas`.
+//! They are saved in the topic's state record before the deletion, and applied to the new topic.
+//! The caller deletes and creates the topic.
 
 use std::sync::Arc;
 
@@ -16,8 +18,8 @@ use super::step_error::StepError;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// True for a config of the destination's owner. Lists of throttled replicas belong to the replicas
-/// of one topic.
+/// True for a config that belongs to the destination's administrator. Lists of throttled replicas
+/// are dropped, because they refer to the old topic's replicas.
 fn is_kept(context: &Context, key: &str) -> bool {
     let exclude = |key: &str| context.excludes(key);
     let is_held = key.starts_with("message.timestamp.")

@@ -1,5 +1,8 @@
-//! Takes a deletion or a truncation through the [gate](truemirror_domain::gate): finds its permit,
-//! and counts the records that the permit does not cover. Must not remove or rescue a record.
+//! Decides whether a repair may delete or truncate a diverged destination topic now. Records that
+//! exist only on the destination may need a *permit*: a stored approval to remove them, up to given
+//! offsets. This file finds the permit, counts the records that it does not cover, and asks the
+//! [gate](truemirror_domain::gate), which guards every action that destroys records. It neither
+//! removes nor rescues any.
 
 use std::sync::Arc;
 
@@ -17,7 +20,7 @@ use super::context::Context;
 use super::role_changes::note_returns;
 use super::step_error::{RepairError, StepError};
 
-/// A repair that the gate has not refused.
+/// A repair that the gate has allowed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Admitted {
     /// `rescue = false` gives the records up.
@@ -34,7 +37,8 @@ async fn current_plan(context: &Context, pairing: &Pairing) -> Result<Plan, Repa
     plan.map_err(|error| wait(error.to_string()))
 }
 
-/// Gets the proof that the topic is a standby, which a truncation and a deletion demand.
+/// Obtains the proof that the destination is the topic's standby, which truncating and deleting
+/// require.
 pub(super) async fn prove_standby(
     context: &Context,
     topic: &Arc<str>,
@@ -112,8 +116,9 @@ pub(super) async fn read_permit(
     Ok(note.as_ref().and_then(Note::permit).cloned())
 }
 
-/// Takes note of a truncation that has left these log `ends`. An approval stays for the remaining
-/// records until both logs are equal. Where none is needed, `recover` allows a single repair.
+/// Updates the permit after a truncation that left these log `ends`. An approval stays valid for
+/// the remaining records until both logs are equal. Where no approval is needed, `recover` allows a
+/// single repair.
 pub(super) async fn use_permit(
     context: &Context,
     topic: &Arc<str>,

@@ -1,5 +1,6 @@
-//! Reads and rewrites the FAILED states of a topic that differs from its source, so that their
-//! reasons say how far its repair is. Must not repair the topic.
+//! The partitions of a diverged topic are FAILED, with a reason that operators see. This file reads
+//! and rewrites those reasons in the state topic, so that they show the progress of the repair, or
+//! what blocks it. `recreate` performs the repair.
 
 use std::sync::Arc;
 
@@ -59,7 +60,7 @@ pub(super) fn present_reason(
     present.reason(recorded_reason(value), value.divergence)
 }
 
-/// The present reason, if the record has another remedy, obstacle or code.
+/// The current reason, if the stored one has a different remedy, blocker or code.
 pub(super) fn changed_reason(
     context: &Context,
     topic: &str,
@@ -71,8 +72,8 @@ pub(super) fn changed_reason(
     (!is_recorded).then_some(present)
 }
 
-/// Puts the present policy and the `obstacle` into the reasons of all partitions that wait for the
-/// repair.
+/// Puts the current policy and the blocker, if any, into the reasons of all partitions that are
+/// waiting for the repair.
 pub(super) async fn show_obstacle(
     context: &Context,
     topic: &Arc<str>,
@@ -86,8 +87,8 @@ pub(super) async fn show_obstacle(
     .await
 }
 
-/// Records that the partitions do not differ any more. Their owners compare both logs again once
-/// the topic has no mark.
+/// Records that the partitions no longer differ. Their owners compare both logs again once the
+/// topic's repair mark is removed.
 pub(super) async fn begin_anew(
     context: &Context,
     topic: &Arc<str>,
@@ -157,7 +158,7 @@ async fn rewrite(
     }
 
     let responses = context.states.write(&context.mirror, writes).await;
-    // If a write is refused, the partition has a new state. The next check sees it.
+    // If a write is rejected, the partition has a newer state. The next check sees it.
     let failure = responses.into_iter().find_map(Result::err);
     failure.map_or(Ok(()), |reason| Err(reason.into()))
 }

@@ -1,18 +1,20 @@
 //! Repairs a diverged destination topic, by recreating it or by calling `truncate`. The mirror's
-//! coordinator does this, and all other processes follow. Must not decide:
-//! `domain::failback::recreate` does. Must never delete a topic by name.
+//! coordinator does this, and the other processes follow. It first sets a *mark* on the topic in
+//! the state topic, which makes the processes that mirror its partitions (their *owners*) stop
+//! appending. `domain::failback::recreate` chooses each action. A topic is never deleted by name.
 //!
 //! # Why a deletion is safe
 //!
-//! - The topic is marked in the state topic first, and every owner has recorded that it stands
-//!   still. So truemirror does not append any more.
-//! - The gate has admitted the records that only the destination has, and the log ends have not
-//!   moved since.
+//! - The topic is marked first, and every owner has recorded that it has stopped. So truemirror no
+//!   longer appends.
+//! - `domain::gate` has allowed removing the records that exist only on the destination, and the
+//!   log end offsets have not moved since.
 //! - Both logs are compared again after the rescue, if one is configured, and still differ.
-//! - The state topic says where each group goes on. `groups::inherited` commits that afterwards.
+//! - The state topic says where each group resumes. `groups::inherited` commits those offsets
+//!   afterwards.
 //! - No transaction is open, and the planner has proved that the topic is a standby.
-//! - The record of the topic is read last, under the coordinator's lease, and still has the mark.
-//! - The request names the topic id, so it cannot hit a later topic of the same name.
+//! - The topic's record is read last, under the coordinator's lease, and still has the mark.
+//! - The request names the topic ID, so it cannot hit a later topic of the same name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,26 +56,27 @@ use super::truncate::{
 };
 use crate::jobs::polls::{PAUSES, Polls};
 
-/// After all owners have stopped, late requests may still arrive for so long, from a dead process
-/// or a lost connection.
+/// How long late requests from a dead process or a lost connection may still arrive after all
+/// owners have stopped.
 pub(super) const DRAIN: Duration = Duration::from_secs(1);
 
 /// How long the destination may take to delete a topic. After that, the step is retried.
 const GONE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The most acts in one step. A recreation takes four: mark, delete, create, and remove the mark.
+/// The maximum number of actions in one step. A recreation takes four: mark, delete, create, and
+/// remove the mark.
 const MOST_ACTS: usize = 10;
 
-/// How an act on the old topic has ended.
+/// The outcome of an action on the old topic.
 enum ActOutcome {
-    /// The next act follows.
+    /// The next action follows.
     Continue,
     /// The topic is kept, and its partitions restart with this reason.
     Kept(&'static str),
 }
 
-/// Does the next acts of a recreation. Returns the new topic once it exists, and `None` if there is
-/// nothing to do now. An error is also written into the reasons of the topic's partitions.
+/// Performs the next actions of a recreation. Returns the new topic once it exists, and `None` if
+/// there is nothing to do now. An error is also written into the reasons of the topic's partitions.
 pub(super) async fn recreate(
     context: &Context,
     topic: &Arc<str>,
@@ -91,7 +94,7 @@ pub(super) async fn recreate(
     outcome
 }
 
-/// Reads the facts and does the next act, until the repair has ended or must wait.
+/// Reads the facts and performs the next action, until the repair has ended or must wait.
 async fn run_acts(
     context: &Context,
     topic: &Arc<str>,
@@ -166,8 +169,8 @@ async fn run_acts(
         // must be taken over before.
         Box::pin(take_over(context, topic)).await?;
 
-        // The configs of the destination's owner are recorded before their topic is deleted. The
-        // record has changed then, so the facts are read again.
+        // The destination's own configs are recorded before the topic is deleted. That changes the
+        // record, so the facts are read again.
         let deletes = matches!(step, Next::Delete { .. });
         if deletes && own_configs::record(context, topic, &record).await? {
             continue;
@@ -191,7 +194,7 @@ async fn run_acts(
 
         let topic_id = copy.topic_id;
         let is_marked = record.recreating.is_some();
-        // The act can have taken long. Only the coordinator writes its result.
+        // The action may have taken a long time. Only the coordinator writes its result.
         context.read_record(topic).await?;
         match acted {
             Ok(ActOutcome::Continue) => continue,
@@ -210,7 +213,7 @@ async fn run_acts(
                 }
             }
             Err(RepairError::Fatal(obstacle)) => {
-                // Under the mark, the owners would replace the reason and begin again.
+                // While the topic is marked, the owners would replace the reason and start again.
                 if is_marked {
                     remove_mark(context, topic, ids(topic_id)).await?;
                     log_end_of_repair(context, topic, "it was aborted, and the topic stays FAILED");
@@ -294,7 +297,7 @@ fn kept_equal(subject: &Subject<'_>) -> ActOutcome {
 }
 
 /// Marks the topic if it still differs, and if its repair can be completed. Until then its other
-/// partitions go on.
+/// partitions keep mirroring.
 async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, RepairError> {
     let topic = subject.name;
     let topic_id = subject.topics.destination.topic_id;
@@ -390,7 +393,7 @@ async fn save_and_delete(
     // The rescue and the comparison can have taken long.
     ensure_transactions_ended(subject).await?;
 
-    // The next act deals with the records that a producer has written meanwhile.
+    // The next action deals with the records that a producer has written in the meantime.
     let are_given_up = !context.needs_approval(topic) && !context.settings.rescue;
     if !are_given_up && admitted_ends != subject.ends(Side::Destination).await? {
         return Ok(ActOutcome::Continue);
@@ -401,7 +404,7 @@ async fn save_and_delete(
     Ok(ActOutcome::Continue)
 }
 
-/// Finds out where the groups of the destination go on in the new topic.
+/// Determines where the destination's groups resume in the new topic.
 async fn find_group_moves(
     context: &Context,
     subject: &Subject<'_>,
@@ -418,7 +421,7 @@ async fn find_group_moves(
     Ok(subject.group_moves(Extent::Topic, &commits).await?)
 }
 
-/// Records the places of the groups, because Kafka deletes their commits with the topic.
+/// Records where the groups resume, because Kafka deletes their offsets along with the topic.
 async fn keep_commits(
     context: &Context,
     topic: &Arc<str>,
@@ -444,7 +447,7 @@ async fn set_mark(
     write_mark(context, topic, ids, is_marked).await
 }
 
-/// Removes the mark, and records the id of the destination topic with which the owners go on.
+/// Removes the mark, and records the ID of the destination topic with which the owners continue.
 async fn remove_mark(
     context: &Context,
     topic: &Arc<str>,
@@ -464,7 +467,7 @@ async fn write_mark(
     let name = Arc::clone(topic);
     let ids = (ids.source, ids.destination);
 
-    // The write is refused if an operator was faster. The next check sees that.
+    // The write is rejected if an operator changed the topic first. The next check sees that.
     let _is_written = context
         .states
         .mark_topic(mirror, name, ids, is_marked)

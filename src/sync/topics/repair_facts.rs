@@ -1,4 +1,6 @@
-//! Collects what a repair and a rescue must know about a topic. Must not send a request.
+//! Collects what the state topics of both clusters know about a diverged topic, such as the records
+//! that both logs share from earlier mirroring. A repair or a rescue needs this to build the
+//! `Subject` with which it compares the logs. No requests are sent.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! The requests about one topic that the steps of many topics share. Each topic gets its own
-//! outcome. Must not retry.
+//! The admin requests that are needed to prepare a topic, such as Metadata, DescribeConfigs and
+//! CreateTopics. Each method looks like a call for one topic, but concurrent calls are combined
+//! into one request, and each topic gets its own result. Retrying is up to the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,7 +119,7 @@ impl Requests {
         })
     }
 
-    /// Topics with equal demands share the validations of the first one.
+    /// Topics with the same replication requirements share the validations of the first one.
     pub(super) async fn replication_factor(
         &self,
         cluster: &Cluster,

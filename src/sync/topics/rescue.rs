@@ -1,6 +1,7 @@
-//! Saves the records that only the destination has, before a recreation deletes their topic or a
-//! truncation removes them. Must not delete anything, nor copy records itself: `truemirror_rescue`
-//! does.
+//! Before a repair deletes or truncates a diverged destination topic, the records that exist only
+//! there are saved to a *rescue topic*. This file chooses that topic, records its name so that an
+//! interrupted rescue can resume, and turns errors into advice for operators. `truemirror_rescue`
+//! copies the records, and nothing is deleted here.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use super::describe::{at_destination, count};
 use super::reasons::show_obstacle;
 use super::step_error::{StepError, refused};
 
-/// Once a rescue has run for so long, an earlier obstacle is removed from the partitions' reasons.
+/// Once a rescue has run this long, an earlier blocker is removed from the partitions' reasons.
 const UNDER_WAY: Duration = Duration::from_secs(3);
 
 /// The records to save.
@@ -107,7 +108,8 @@ pub(super) async fn record_failover_offsets(
         .filter_map(|(partition, common)| Some((partition, common.reverse_stop()?)))
         .collect();
 
-    // By the time of a second attempt, some partitions can have begun their next turn.
+    // By the time of a second attempt, some partitions may already be mirrored in the new
+    // direction.
     let recorded = context.states.model().failover_offsets(&rescue_topic);
     if offsets.is_empty() || recorded.is_some() {
         return Ok(());

@@ -1,5 +1,6 @@
-//! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and
-//! removes the ACL that denies writes. Must not decide when a topic is stopped.
+//! The last step of a switch or failover, which hands a stopped topic over to clients: it syncs the
+//! final consumer offsets, restores the configs that were overridden during mirroring, and removes
+//! the ACLs that deny access. The caller decides when a topic is stopped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,9 +24,8 @@ use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
 
-/// Restores a stopped topic: sets the configs that it must have, lets other clients write to it,
-/// and writes down that this is done. This happens once. Later changes of the configs are not
-/// undone.
+/// Restores a stopped topic: sets its final configs, lets clients write to it, and records that
+/// this is done. This happens only once, so later config changes are not undone.
 pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     // The read model may not show yet that the topic was restored.
     let stored = context.read_record(topic).await?;

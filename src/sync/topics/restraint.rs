@@ -1,5 +1,6 @@
-//! Reads the facts that can block a repair, and records those that later repairs need. Must not
-//! decide: `domain::failback::restraint` does.
+//! A repair must not remove records that may be valuable, for example while clients are still
+//! writing to the destination topic. This file reads the facts for these guards, and records the
+//! offsets that later repairs need for them. `domain::failback::restraint` has the rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ use super::context::Context;
 use super::permit::read_permit;
 use crate::topics::step_error::StepError;
 
-/// Clients are writing if the topic grows in each of these times. The first one also lets a new
-/// fence take effect.
+/// Clients count as writing if the topic grows in each of these periods. The first one also gives a
+/// new fence time to take effect.
 const WATCHES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 
 async fn is_of_client(
@@ -115,7 +116,7 @@ pub(super) async fn note_repair(
     context.set_note(topic, Note::Repaired(ends)).await
 }
 
-/// Why no repair may remove records of the topic; `None` if nothing speaks against it.
+/// The guard that forbids removing records of the topic; `None` if none applies.
 pub(super) async fn restraint(
     context: &Context,
     topic: &Arc<str>,

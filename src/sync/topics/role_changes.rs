@@ -1,5 +1,6 @@
-//! Notes the facts about the destination's logs that count only right after a switch or a failover,
-//! and ends the permits of repairs. Must not change a topic.
+//! Some facts about the destination's logs can only be captured right after a switch or failover.
+//! This file writes them to the state topic as notes. It also ends the *permit* of a repair, the
+//! stored approval to remove diverged records, once it is no longer needed. It changes no topics.
 //!
 //! | Event | Note |
 //! |---|---|
@@ -35,7 +36,7 @@ pub(super) struct RoleChanges {
     is_writing: bool,
 }
 
-/// The notes that the state topic lacks.
+/// The notes that still have to be written to the state topic.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct DueNotes {
     activated: Vec<Arc<str>>,
@@ -106,7 +107,8 @@ const fn awaits_permit(planned: &TopicPlan) -> bool {
     planned.follows_failover && matches!(planned.phase, Phase::Copying)
 }
 
-/// The topics whose turn follows a failover, and that have not had its permit.
+/// The topics that are mirrored in this direction after a failover, and have not received that
+/// failover's permit yet.
 fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
     let noted = context
         .states
@@ -212,14 +214,15 @@ async fn note_log_starts(context: &Context, topics: &[Arc<str>]) -> Result<(), S
     Ok(())
 }
 
-/// Gives the permit of a failover to those of `topics` whose turn follows one. Fails if the log
-/// ends of such a topic are unknown.
+/// Gives the permit of a failover to those `topics` that are mirrored in this direction after one.
+/// Fails if the log end offsets of such a topic are unknown.
 pub(super) async fn note_returns(
     context: &Context,
     pairing: &Pairing,
     mut topics: Vec<Arc<str>>,
 ) -> Result<(), StepError> {
-    // The turns are read before the plan, so a permit cannot pass into a later turn.
+    // The counters of direction changes are read before the plan, so a permit cannot carry over
+    // past a later change.
     let turns = context.pick(|record| Some(record.turn));
     let plan = Box::pin(context.states.current_plan(pairing)).await;
     let plan = plan.map_err(|error| StepError::Waiting(error.to_string()))?;

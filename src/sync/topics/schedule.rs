@@ -1,5 +1,6 @@
-//! When the reconciler lists both clusters, checks the state topic and publishes its topics. Must
-//! not wait.
+//! The timers of the topic reconciler: when it next lists both clusters (a *round*), rereads the
+//! state topic (a *check*), and publishes the topics to the data path. This file only computes
+//! times; the reconciler does the waiting.
 
 use std::time::Duration;
 
@@ -87,8 +88,8 @@ impl Timers {
     }
 }
 
-/// The pause between two publications in a burst of topics: for each published partition, and at
-/// most.
+/// The pause between two publications during a burst of new topics: per published partition, and
+/// its upper limit.
 const BURST_PAUSE: Duration = Duration::from_millis(4);
 const LONGEST_BURST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -124,17 +125,17 @@ impl Publication {
 pub(super) struct SourceKnowledge {
     /// Every topic was listed once, if only at the destination.
     pub(super) are_topics_known: bool,
-    /// A broker has shown that it lives since the start of the process.
+    /// A source broker has responded since this process started.
     pub(super) has_answered: bool,
     /// The last request to the cluster has failed.
     pub(super) has_failed: bool,
 }
 
 impl SourceKnowledge {
-    /// The time limit for listing the source. No partition has an owner before the topics are
-    /// known, so a stop waits for this listing: it must not wait longer than for any silent source.
-    /// A round also lists the destination only after the source. So only a source that has answered
-    /// gets the whole `request_timeout`.
+    /// The timeout for listing the source. No partition has an owner before the topics are known,
+    /// so a stop waits for this listing, and must not wait longer than for any unreachable source.
+    /// A round also lists the destination only after the source. So only a source that has
+    /// responded gets the full `request_timeout`.
     pub(super) fn listing_timeout(self) -> Duration {
         if self.are_topics_known && self.has_answered {
             Duration::MAX
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_source_that_has_answered_gets_the_request_timeout() {
+    fn only_a_source_that_has_responded_gets_the_full_request_timeout() {
         for (are_topics_known, has_answered, has_failed, limit) in [
             (false, false, false, SILENT),
             (false, false, true, Duration::from_secs(1)),

@@ -1,5 +1,6 @@
-//! Decides which topics belong to the mirror by its configuration, and stops the topics that it
-//! excludes. Must not list a cluster.
+//! Decides from `mirror.topics` which topics this process reconciles. If a configuration reload
+//! deselects a topic and `on_unselected` is `"stop"`, it stops that topic as an operator would. It
+//! works on listings that the caller has fetched.
 
 use std::sync::Arc;
 
@@ -75,8 +76,8 @@ impl Selection {
     }
 
     /// True for a topic that an earlier configuration of this process included, and the current one
-    /// does not. A topic that neither included may belong to another process with another file.
-    /// Never true with `on_unselected = "keep"`.
+    /// does not. A topic that neither included may belong to another process with a different
+    /// configuration file. Never true with `on_unselected = "keep"`.
     fn is_excluded(&self, name: &str) -> bool {
         self.on_unselected == OnUnselected::Stop
             && !self.filter().matches(name)

@@ -1,5 +1,7 @@
-//! Gives a stopped topic a `retention.bytes` with room for its fillers, and measures them while the
-//! source is still there. Must not calculate the limit: `domain::topics::size_limit` does.
+//! A mirrored topic can be larger than its source, because of the fillers (placeholder records)
+//! that keep offsets identical. Restoring the source's `retention.bytes` at a stop could then
+//! delete real records. This file measures the excess while the source is still available, and
+//! raises the limit at the stop if necessary. `domain::topics::size_limit` calculates the limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -195,7 +197,7 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<Measured, S
         timeout(TIME_LIMIT, reading).await.unwrap_or_default()
     };
 
-    // A failover must not wait for a source that was silent during its stop.
+    // A failover must not wait for a source that was unreachable during its stop.
     let stops = context.states.model().stop_notes(&context.mirror);
     let mut with_source = topics.clone();
     with_source.retain(|name| {
@@ -227,7 +229,7 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<Measured, S
     })
 }
 
-/// The limit that the topic needs; `None` if the gate lets `limit` pass.
+/// The limit that the topic needs; `None` if `domain::gate` finds `limit` safe.
 fn raised_limit(
     context: &Context,
     name: &Arc<str>,

@@ -1,5 +1,7 @@
-//! Checks that the source is the cluster that the mirror began with, and records its id and the
-//! mirror's settings. Must not fail a topic.
+//! Checks that the source is still the cluster that the mirror started with, and that the topic
+//! prefix is unchanged. Otherwise the mirror is halted, and the caller fails its topics. It also
+//! records the cluster ID and a fingerprint of the mirror's settings in the state topic, and warns
+//! if processes disagree on those settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lasting_difference_in_settings_is_reported() {
+    fn only_a_persistent_difference_in_settings_is_reported() {
         let start = Instant::now();
         let mut settings = CoordinatorSettings::Same;
         let differences = [0..5, 100..300, 400..500];

@@ -1,5 +1,6 @@
-//! Reads the state topic at the source: its mirrors may copy the same topics in the other
-//! direction. Must not write to it.
+//! Follows truemirror's state topic on the source cluster, which exists if other mirrors write to
+//! that cluster. They may mirror the same topics in the other direction, so their records are
+//! needed to prevent replication loops and to fail back. This file only reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use super::context::Context;
 use super::describe::count;
 use super::events::{Effect, Effects, Event};
 
-/// How long to wait for the source's state topic. After that, topics are begun without it.
+/// How long to wait for the source's state topic. After that, topics are started without it.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state topic at the source, as far as it is read.
@@ -88,7 +89,8 @@ impl SourceStates {
     pub(super) fn reverse_mirror(&self, context: &Context, topic: &Arc<str>) -> Option<Arc<str>> {
         let model = &self.reading.as_ref()?.model;
         let destination_id = context.destination.cluster_id()?;
-        // If this mirror has stopped the topic, the copy by its pair is the next turn and no loop.
+        // If this mirror has stopped the topic, mirroring by the reverse mirror is a change of
+        // direction, not a loop.
         let is_stopped = context
             .record(topic)
             .is_some_and(|record| !record.is_unfinished());

@@ -1,5 +1,6 @@
-//! Why a step for a topic was not done, and what an operator can do about it. Must not decide when
-//! to retry, or send a request.
+//! The errors of the steps that create, configure, restore or repair a destination topic. It
+//! classifies Kafka's errors as retriable or as needing an operator, and adds a remedy to the
+//! latter. The reconciler decides when to retry.
 
 use std::sync::Arc;
 
@@ -26,24 +27,24 @@ pub(super) const NO_REPLICATION_FACTOR: i16 = -1;
 /// Why a step was not done.
 #[derive(Clone, Debug)]
 pub(super) enum StepError {
-    /// The step is retried, and the log has only a DEBUG line. Mostly a broker was not reached,
-    /// which the contact of its cluster reports.
+    /// The step is retried, and logged only at DEBUG. Usually a broker was unreachable, which is
+    /// reported once for the cluster.
     Unreached(String),
     /// The step is retried. An election is in progress, or the cluster is slow. The log names each
     /// new text once.
     Waiting(String),
-    /// A cluster refuses, and an operator should read why. The step is retried, because the cluster
-    /// may allow it later.
+    /// A cluster rejects the step, and an operator should read why. The step is retried, because
+    /// the cluster may allow it later.
     Refused(Reason),
 }
 
 impl StepError {
-    /// A refusal without a code of its own.
+    /// A rejection without a specific reason code.
     pub(super) fn refusal(facts: impl Into<String>) -> Self {
         Self::Refused(Reason::without_code(facts))
     }
 
-    /// The error as the obstacle of a repair shows it.
+    /// The error as it is shown for a blocked repair.
     pub(super) fn text(&self) -> String {
         match self {
             Self::Unreached(message) | Self::Waiting(message) => message.clone(),
@@ -125,8 +126,8 @@ pub(super) fn describe_refused(tools: &Tools, topic: &Arc<str>, refusal: Refusal
     )
 }
 
-/// Turns the error of an admin request into the error of a step. A lasting refusal gets a remedy
-/// for the operator. `operation` is the ACL operation that the request needs.
+/// Converts the error of an admin request into the error of a step. A non-retriable error gets a
+/// remedy for the operator. `operation` is the ACL operation that the request needs.
 pub(super) fn refused(
     error: AdminError,
     tools: &Tools,
@@ -145,7 +146,7 @@ pub(super) fn refused(
         code if is_retriable_admin_error(code) => {
             return StepError::Waiting(chain(&error).to_string());
         }
-        // A quota is no fault: the connection waits as long as the broker has told it to.
+        // Throttling is not a failure: the connection waits as long as the broker told it to.
         ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
             return StepError::Waiting(format!(
                 "{} (the {side}'s controller_mutation_rate quota)",
@@ -199,7 +200,7 @@ impl From<Unknown> for RepairError {
     }
 }
 
-/// The error of a refused change of a topic's configs.
+/// The error for a rejected change of a topic's configs.
 pub(super) fn refused_configs(error: AdminError, tools: &Tools, topic: &str) -> StepError {
     refused(error, tools, topic, "AlterConfigs", NO_REPLICATION_FACTOR)
 }
@@ -211,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_have_a_remedy_and_retriable_errors_wait() {
+    fn rejections_have_a_remedy_and_retriable_errors_wait() {
         let cases = [
             (29, true, "--operation Create --topic t"),
             (31, true, "kafka-acls.sh"),

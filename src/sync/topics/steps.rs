@@ -1,5 +1,7 @@
-//! Queues the steps of all topics, and starts a few at a time. Must not decide which step a topic
-//! needs.
+//! Queues the *steps* of all topics, and limits how many run at once. A step creates a topic or
+//! adds partitions, applies its config overrides (a *hold*), restores its configs after a stop, or
+//! repairs it. Each kind has its own limit, so that slow creations do not delay the others. `topic`
+//! decides which step a topic needs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,8 +25,8 @@ use super::restore::{restore, restore_together};
 /// requests.
 const AT_ONCE: usize = 100;
 
-/// Creations and widenings that run at the same time. After a rejection each sends its own requests,
-/// and a connection takes 256.
+/// How many topics are created or expanded at the same time. After a rejection each sends its own
+/// requests, and a connection allows 256.
 const MUTATED_AT_ONCE: usize = 200;
 
 /// A recreation reads logs, so it starts only while fewer steps run.
@@ -34,9 +36,9 @@ const RECREATED_AT_ONCE: usize = 8;
 /// are large. The queue of a state partition must have room for a decision of each.
 const RESTORED_TOGETHER: usize = 2_500;
 
-/// Steps that start in sets, each time half of their places are free. The steps of a set then share
-/// every request. If each step started as soon as a place was free, they would drift apart, and
-/// most requests would have a single topic.
+/// Steps that start in sets, whenever half of the slots are free. The steps of a set then share
+/// every request. If each step started as soon as a slot was free, they would drift apart, and most
+/// requests would have a single topic.
 struct Sets<const PLACES: usize> {
     waiting: VecDeque<(Arc<str>, TopicWork)>,
     running: usize,
@@ -67,8 +69,8 @@ impl<const PLACES: usize> Sets<PLACES> {
 pub(super) struct StepQueue {
     waiting: VecDeque<(Arc<str>, TopicWork)>,
     running: usize,
-    /// A mutation quota can hold up creations and widenings for minutes, so they take no place of
-    /// another step.
+    /// A controller mutation quota can delay creations and expansions for minutes, so they do not
+    /// take the slots of other steps.
     mutations: Sets<MUTATED_AT_ONCE>,
     /// Mirroring starts as soon as a topic has its config overrides, so this step does not wait
     /// until all other topics are created.
@@ -221,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_set_starts_when_half_of_the_places_are_free() {
+    fn the_next_batch_of_steps_starts_when_half_of_the_slots_are_free() {
         for (running, waiting, started) in [(0, 9, 4), (3, 9, 0), (2, 9, 2), (2, 1, 1), (0, 0, 0)] {
             let mut sets = Sets::<4> {
                 waiting: (0..waiting)

@@ -1,5 +1,6 @@
-//! All topics of a mirror: adds and removes them, and hands events to each. Must not change the
-//! state of a topic: `topic` does.
+//! The reconciler's in-memory table of a mirror's topics. It adds topics as they are listed or
+//! found in the state topic, removes those that are no longer mirrored, and dispatches events to
+//! each. The state machine of a single topic is in `topic`.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use super::topic::{FollowUp, Topic, TopicEvent};
 #[derive(Debug, Default)]
 pub(super) struct TopicTable {
     topics: BTreeMap<Arc<str>, Topic>,
-    /// The topics that the state topic lists were added.
+    /// True once the topics in the state topic have been added.
     seeded: bool,
     /// The topics that are no longer mirrored. The table has one only until its step has ended.
     set_aside: BTreeSet<Arc<str>>,
@@ -47,7 +48,7 @@ impl TopicTable {
         self.topics.iter_mut()
     }
 
-    /// The names of the topics that fit.
+    /// The names of the topics that `fits` accepts.
     pub(super) fn names(&self, fits: fn(&Topic) -> bool) -> impl Iterator<Item = Arc<str>> {
         let fitting = self.iter().filter(move |(_, topic)| fits(topic));
         fitting.map(|(name, _)| Arc::clone(name))
@@ -139,7 +140,7 @@ impl TopicTable {
         }
     }
 
-    /// Takes a listing of the source. Forgets a missing topic that the mirror has not begun with.
+    /// Handles a listing of the source. Forgets a missing topic if the mirror never started on it.
     pub(super) fn on_missed(
         &mut self,
         context: &Arc<Context>,

@@ -1,5 +1,5 @@
-//! How the reconciler handles listings and records of the state topic. Must not need a cluster: no
-//! step is run.
+//! Tests how the topic reconciler reacts to topic listings and to records in the state topic. They
+//! need no cluster, because steps such as creating a topic are only queued and never run.
 
 use truemirror_coordinator::Handle;
 use truemirror_domain::side::Side;
@@ -121,7 +121,7 @@ fn mirror(value: Option<MirrorValue>) -> StateRecord {
     }
 }
 
-/// Topic "t" as a mirror that has begun with it remembers it.
+/// The state record of topic "t" after the mirror has started on it.
 fn begun() -> StateRecord {
     let mirror = "m".into();
     let topic = "t".into();
@@ -138,7 +138,7 @@ fn begun() -> StateRecord {
 }
 
 #[tokio::test]
-async fn a_mirror_that_is_being_deleted_at_the_start_publishes_known_and_no_topics() {
+async fn a_mirror_that_is_being_deleted_at_startup_publishes_an_empty_topic_set() {
     let marked = MirrorValue {
         deleting: true,
         ..MirrorValue::default()
@@ -150,7 +150,7 @@ async fn a_mirror_that_is_being_deleted_at_the_start_publishes_known_and_no_topi
 }
 
 #[tokio::test]
-async fn a_mirror_does_not_begin_with_a_new_topic_after_a_stop_of_all() {
+async fn a_new_source_topic_is_not_mirrored_after_all_topics_were_stopped() {
     for (desired, with_all, begins) in [
         (DesiredState::Mirroring, false, true),
         (DesiredState::Stopped, false, true),
@@ -168,7 +168,7 @@ async fn a_mirror_does_not_begin_with_a_new_topic_after_a_stop_of_all() {
 }
 
 #[tokio::test]
-async fn only_a_topic_that_is_not_stopped_fails_when_its_source_lacks_it() {
+async fn a_topic_missing_from_the_source_fails_unless_it_is_stopped() {
     for (desired, fails) in [
         (DesiredState::Mirroring, true),
         (DesiredState::Stopped, false),
@@ -186,7 +186,7 @@ async fn only_a_topic_that_is_not_stopped_fails_when_its_source_lacks_it() {
 }
 
 #[tokio::test]
-async fn a_deleted_topic_stays_failed_only_if_the_mirror_had_begun_with_it() {
+async fn a_deleted_topic_stays_failed_only_if_mirroring_had_started() {
     let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &["t", "new"]);
     assert!(shown.borrow().topics.contains_key("new"));
@@ -201,7 +201,7 @@ async fn a_deleted_topic_stays_failed_only_if_the_mirror_had_begun_with_it() {
 }
 
 #[tokio::test]
-async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
+async fn without_the_source_only_previously_mirrored_topics_become_ready() {
     let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);
     let silent = Err(ListingError::Silent);
@@ -220,13 +220,13 @@ async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() {
+async fn topics_are_unknown_until_the_source_state_topic_loads_or_times_out() {
     let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     let at_source = ["t", "__mirror_state"];
     listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
     assert!(!set.known, "{set:?}");
-    // It cannot be read, and is given up.
+    // It cannot be read, so the wait times out.
     tokio::time::advance(60 * SECOND).await;
     listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
@@ -234,7 +234,7 @@ async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() 
 }
 
 #[tokio::test]
-async fn a_topic_that_another_process_restores_is_not_held_any_more() {
+async fn a_topic_loses_its_overrides_when_another_process_restores_its_configs() {
     let (reconciler, _) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     let hold = truemirror_domain::topics::desired::Hold {
         max_message_bytes: 1,
@@ -264,7 +264,7 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 }
 
 #[test]
-fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
+fn config_overrides_do_not_wait_for_the_creation_of_other_topics() {
     let create = || TopicWork::Prepare {
         partitions: 1,
         step: TopicAction::Create,
@@ -287,7 +287,7 @@ fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
 }
 
 #[test]
-fn creations_that_a_quota_holds_up_take_no_place_of_another_step() {
+fn throttled_topic_creations_do_not_block_other_steps() {
     let prepare = |step| TopicWork::Prepare {
         partitions: 1,
         step,
@@ -317,7 +317,7 @@ fn creations_that_a_quota_holds_up_take_no_place_of_another_step() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hold_waits_for_a_silent_source_only_until_the_topic_is_stopped() {
+async fn reading_configs_from_an_unresponsive_source_ends_when_the_topic_stops() {
     for (desired, state, waits) in [
         (DesiredState::Stopped, PartitionState::Stopped, false),
         (DesiredState::Stopped, PartitionState::Stopping, true),
@@ -348,7 +348,7 @@ async fn a_hold_waits_for_a_silent_source_only_until_the_topic_is_stopped() {
     }
 }
 
-/// A network in which no attempt to connect ends.
+/// A network in which connection attempts hang forever.
 struct Silent;
 
 impl Connect for Silent {

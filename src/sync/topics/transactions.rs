@@ -1,8 +1,9 @@
-//! Holds a repair back while the destination topic has open transactions. Must not end a
-//! transaction, nor decide: `domain::failback::transactions` does.
+//! Delays the repair of a diverged destination topic while it has open transactions. Their commit
+//! or abort markers would otherwise land in the repaired log, and take the offsets of mirrored
+//! records. `domain::failback::transactions` has the rules, and no transaction is ended here.
 //!
-//! Nothing here waits for a marker. The step ends with the obstacle as its error, and the
-//! reconciler tries it again.
+//! Nothing here waits for a marker. The repair fails with the blocker as its error, and the
+//! reconciler retries it.
 
 use std::time::Duration;
 
@@ -25,17 +26,18 @@ use super::step_error::StepError;
 /// try.
 const WRITE_WATCH: Duration = Duration::from_secs(1);
 
-/// Fails unless it is known that no marker is missing in the destination topic. Must come right
-/// before each deletion: a late marker would land in the new topic and take the offset of a record.
+/// Fails unless all transactions in the destination topic are known to have ended. Must be called
+/// right before each deletion: a late marker would land in the new topic and take the offset of a
+/// record.
 pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(), StepError> {
     let obstacle = Box::pin(find_obstacle(subject)).await?;
     obstacle.map_or(Ok(()), Err)
 }
 
 /// Like [`ensure_transactions_ended`], but for the decision to repair, which removes nothing yet.
-/// Also succeeds while clients write records: their transactions may never end, and the check that
-/// follows (`restraint`) must see those writes and hand the topic to an operator. Markers alone are
-/// no writes of clients.
+/// Also succeeds while clients are writing records: their transactions may never end, and the guard
+/// that follows must see those writes and hand the topic to an operator. Markers alone do not count
+/// as client writes.
 pub(super) async fn ensure_transactions_ended_or_alive(
     subject: &Subject<'_>,
 ) -> Result<(), StepError> {
@@ -48,11 +50,11 @@ pub(super) async fn ensure_transactions_ended_or_alive(
 }
 
 /// Fails unless it is known that no coordinator will write a marker into the destination topic.
-/// Must come before each cut.
+/// Must be called before each truncation.
 ///
-/// Undecided records that no coordinator lists are no obstacle here: a cut leaves such records when
-/// it removes the marker of a long transaction. No marker follows them, and the next cut removes
-/// them after the rescue has saved them.
+/// Records of an open transaction that no coordinator lists are not a blocker here. A truncation
+/// leaves such records when it removes the marker of a long transaction. No marker follows them,
+/// and the next truncation removes them after the rescue has saved them.
 pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<(), StepError> {
     let cluster = subject.clusters.destination;
     ensure_visible(subject).await?;
@@ -85,8 +87,8 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, Ste
             let obstacle = Obstacle::hidden_transactions();
             Err(StepError::refusal(obstacle.message(subject.clusters)))
         }
-        // An old cluster cannot list transactions, and neither a grant nor a wait changes that. Its
-        // leaders still show the transactions that have records, so the repair goes on.
+        // An old cluster cannot list transactions, and neither a permission nor waiting changes
+        // that. Its leaders still show the transactions that have records, so the repair continues.
         listing @ (TransactionListing::Complete | TransactionListing::Unsupported) => Ok(listing),
     }
 }
@@ -185,7 +187,8 @@ async fn gets_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
         );
         let log = log.with_timeout(subject.settings.request_timeout);
 
-        // The mirror goes on in partitions that do not differ, so the first batch can be its own.
+        // Mirroring continues in partitions that do not differ, so the first batch can be
+        // truemirror's own.
         let new_offsets = before.high_watermark..after.high_watermark;
         let writer = log.first_writer(new_offsets).await.map_err(Unknown::of)?;
         if writer.is_some_and(|id| !is_of_truemirror(id)) {

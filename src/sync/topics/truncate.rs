@@ -1,16 +1,18 @@
-//! Removes the records that only the destination has from a topic that differs from its source.
-//! Must not decide when: `domain::failback::recreate` does.
+//! Implements `on_divergence = "truncate"`: removes the tail of each destination log that the
+//! source does not have (its *surplus*). Kafka has no API for that, so `truemirror_takeover`
+//! briefly acts as a broker. `domain::failback::recreate` decides when.
 //!
-//! # Why a cut is safe
+//! # Why a truncation is safe
 //!
-//! - The topic is marked, and every owner has recorded that it stands still.
-//! - The offset of each cut comes from a comparison of both logs in the same pass. If a rescue is
-//!   configured, it has saved the records behind that offset.
-//! - No coordinator will write a marker into the topic, and the planner has proved that it is a
-//!   standby.
-//! - The gate has admitted the records that only the destination has. The brokers truncate only a
-//!   log that still has the end of that comparison.
-//! - The record of the topic still has the mark. The takeover gets `may_cut` to check that again.
+//! - The topic is marked in the state topic, and every process that mirrors it has recorded that it
+//!   has stopped.
+//! - Each truncation offset comes from a comparison of both logs in the same pass. If a rescue is
+//!   configured, it has saved the records from that offset on.
+//! - No coordinator will write a transaction marker into the topic, and the planner has proved that
+//!   it is a standby.
+//! - `domain::gate` has allowed removing the records that exist only on the destination. The
+//!   brokers truncate a log only if it still has the end offset from that comparison.
+//! - The topic's record still has the mark. The takeover is given `may_cut` to check that again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,15 +36,16 @@ use super::rescue::{RescueScope, save_records};
 use super::step_error::{RepairError, StepError};
 use super::transactions::ensure_no_marker_follows;
 
-/// The most passes of comparing and cutting until no partition has a surplus. One pass is not
-/// always enough: a cut can remove the marker of an earlier transaction, whose records must then go
-/// too, and the cleaner can remove records between a comparison and the cut.
+/// The maximum number of passes of comparing and truncating until no partition has a surplus. One
+/// pass is not always enough: a truncation can remove the marker of an earlier transaction, whose
+/// records must then go too, and the cleaner can remove records between a comparison and the
+/// truncation.
 const MOST_PASSES: usize = 8;
 
-/// If a rescue takes longer than this, both logs are compared again before the cut.
+/// If a rescue takes longer than this, both logs are compared again before the truncation.
 const COMPARISON_VALID_FOR: Duration = Duration::from_secs(5);
 
-/// The reason of a partition whose end was removed, until both logs are compared again.
+/// The reason shown for a truncated partition, until both logs are compared again.
 pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination \
                                   topic had, and compares both logs again";
 
@@ -85,8 +88,8 @@ fn takeover(context: &Context) -> Result<&Takeover, RepairError> {
     context.takeover.as_ref().ok_or_else(missing)
 }
 
-/// Finds out whether truemirror can remove the end of logs, and whether this partition has an end
-/// to remove that the gate admits. Removes nothing.
+/// Checks that truemirror can truncate logs, and that this partition has a tail that it is allowed
+/// to remove. Removes nothing.
 pub(super) async fn foresee_truncation(
     context: &Context,
     subject: &Subject<'_>,
@@ -113,7 +116,8 @@ pub(super) async fn foresee_truncation(
     check_cuts(context, subject, &surpluses).await
 }
 
-/// Checks that the brokers can remove these ends, and that truemirror may copy on afterwards.
+/// Checks that the brokers can remove these tails, and that truemirror may continue mirroring
+/// afterwards.
 async fn check_cuts(
     context: &Context,
     subject: &Subject<'_>,
@@ -126,8 +130,8 @@ async fn check_cuts(
     Ok(())
 }
 
-/// Checks in the state topic that the cut is still wanted. Only the mirror's coordinator gets a
-/// response, and only under its lease.
+/// Checks in the state topic that the truncation is still wanted. Only the mirror's coordinator
+/// gets a response, and only under its lease.
 fn may_cut(
     context: &Context,
     topic: &Arc<str>,
@@ -153,9 +157,9 @@ fn may_cut(
     })
 }
 
-/// Gives the partitions of an interrupted truncation back to their brokers. Must come before a
-/// marked topic gets another treatment: after a pause, a stop or a change of the policy, no
-/// truncation would do that.
+/// Returns the partitions of an interrupted truncation to their brokers. Must be called before
+/// anything else happens to a marked topic, because after a pause, a stop or a policy change, no
+/// truncation would do it.
 pub(super) async fn give_partitions_back(
     context: &Context,
     topic: &Arc<str>,
@@ -170,7 +174,8 @@ pub(super) async fn give_partitions_back(
     }
 }
 
-/// Removes the end that only the destination has from each partition. No process may write to them.
+/// Truncates each partition's tail that only the destination has. No process may be writing to
+/// them.
 pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result<(), RepairError> {
     let takeover = takeover(context)?;
     let topic = subject.name;
@@ -185,8 +190,9 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
 
         let cuts = subject.cuts(&surpluses);
         if cuts.is_empty() {
-            // An earlier process has made the cuts, and may have died as a registered broker. A
-            // takeover without cuts registers the same broker id, and then leaves in order.
+            // An earlier process has truncated the logs, and may have died while registered as a
+            // broker. A takeover without truncations registers the same broker ID, and then shuts
+            // down cleanly.
             if pass == 0
                 && let Err(failure) = takeover.cut(&[], ALWAYS_PERMITTED).await
             {
@@ -244,7 +250,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         let standby = prove_standby(context, topic).await?;
         may_cut(context, topic, topic_id, standby, clearance).await?;
 
-        // The ends are recorded before the cut, so that groups go back after a crash, too.
+        // The end offsets are recorded before the truncation, so that groups are rewound even after
+        // a crash.
         let ends: OffsetsByPartition = cuts
             .iter()
             .map(|cut| (cut.partition.partition, cut.from))

@@ -1,5 +1,11 @@
-//! Does the acts of a pair's plan in the rounds of the reconciler. Must not decide:
-//! `domain::failback::planner` does.
+//! Reverses the direction of mirroring automatically in a pair. The two mirrors of a pair take
+//! *turns*: only the one whose source is a topic's active cluster mirrors that topic. After a
+//! switch or failover, `domain::failback::planner` says for each topic whether this mirror should
+//! claim the turn, keep mirroring, release the topic or wait.
+//!
+//! This file carries out that plan in each round of the topic reconciler. It selects the topics to
+//! reconcile, records claims in the state topic, and warns about topics that neither direction
+//! mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -17,36 +23,36 @@ use truemirror_domain::types::TopicId;
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
 
-/// What a round does with a topic.
+/// What a round of the reconciler does with a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Reconciles it.
+    /// Reconcile the topic.
     Reconcile,
-    /// Leaves it as it is until the next round.
+    /// Leave the topic as it is until the next round.
     Wait,
-    /// Forgets it: the mirror has nothing to copy and nothing to show.
+    /// Forget the topic, because this mirror has nothing to copy and no state to report.
     Forget,
 }
 
-/// The turns of a mirror's topics. Empty without a pair.
+/// Tracks which topics this mirror should be mirroring. Empty unless it is part of a pair.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    /// The plan of the last round.
+    /// The planner's decision for each topic in the last round.
     planned: BTreeMap<Arc<str>, TopicPlan>,
-    /// The topics that the same plan leaves out.
+    /// The topics that the same plan omits, because they are no longer mirrored.
     unmirrored: BTreeMap<Arc<str>, Direction>,
-    /// The topics that this round claims.
+    /// The topics whose turn this round will claim.
     due: Vec<Arc<str>>,
-    /// The topics that waited for an operator in the round before.
+    /// The topics that were waiting for a direction in the previous round.
     waiting: BTreeMap<Arc<str>, WaitCause>,
-    /// The waiting topics that the log has named.
+    /// The waiting topics for which a warning has been logged.
     logged: BTreeSet<Arc<str>>,
     logged_link: Option<Link>,
     is_taking: bool,
     is_storing: bool,
-    /// The log says already that a take has failed.
+    /// True if the failure to claim turns has already been logged.
     has_failed: bool,
-    /// A round has ended since the last news.
+    /// True if a round has completed since the plan last changed in a way that needs one.
     is_current: bool,
 }
 
@@ -58,14 +64,15 @@ impl Turns {
             .unwrap_or_default();
     }
 
-    /// Takes a topic of the source's listing, with its id at the destination.
+    /// Decides what to do with a topic that the source has listed. `at_destination` is its topic ID
+    /// on the destination, if it exists there.
     pub(super) fn admit(
         &mut self,
         context: &Context,
         name: &Arc<str>,
         at_destination: Option<TopicId>,
     ) -> Admission {
-        // A round has a finished topic only until its stop is complete.
+        // A round includes a finished topic only until its stop is complete.
         if context.pairing.is_none() || context.states.model().is_finished(&context.mirror, name) {
             return Admission::Reconcile;
         }
@@ -84,12 +91,12 @@ impl Turns {
             Act::Claim if !is_of_another_mirror(context, name, at_destination) => {
                 self.due.push(Arc::clone(name));
             }
-            // The reconciler refuses the topic and shows the reason.
+            // The reconciler rejects the topic, and reports the reason.
             Act::Claim if context.record(name).is_none() => return Admission::Reconcile,
             Act::Claim | Act::Wait(_) => {}
         }
 
-        // The partitions of a stopped topic are still shown.
+        // The partitions of a stopped topic are still reported.
         if planned.phase == Phase::Stopped && at_destination.is_some() {
             Admission::Reconcile
         } else {
@@ -97,7 +104,7 @@ impl Turns {
         }
     }
 
-    /// Shows the topics that wait for an operator, and takes the turns that are due.
+    /// Logs the topics that are waiting for an operator, and claims the turns that are due.
     pub(super) fn round_ended(&mut self, context: &Context, effects: &mut Effects) {
         let Some(pairing) = &context.pairing else {
             return;
@@ -111,7 +118,8 @@ impl Turns {
             return;
         }
 
-        // A process or a command can end between a claim and its settlement.
+        // Also pick up unconfirmed claims: a process or a command can exit after recording a claim,
+        // but before settling it.
         topics.extend(context.pick(|topic| topic.claim).into_keys());
         topics.sort();
         topics.dedup();
@@ -127,7 +135,7 @@ impl Turns {
         }));
     }
 
-    /// Handles the result of an attempt to take turns. True if a topic was started.
+    /// Handles the result of an attempt to claim turns. True if mirroring of a topic was started.
     pub(super) fn on_taken(
         &mut self,
         context: &Context,
@@ -152,9 +160,9 @@ impl Turns {
         false
     }
 
-    /// Does the acts that need no listing of the source. True if a state topic has given the mirror
-    /// a topic, or has ended a wait, since the last round. True only once for each round that lists
-    /// both clusters.
+    /// Carries out the parts of the plan that need no listing of the source. Returns true if a new
+    /// round is needed, because since the last one a state topic has assigned this mirror a topic,
+    /// or has ended a wait. That happens at most once per round that lists both clusters.
     pub(super) fn check(&mut self, context: &Context, plan: Plan, effects: &mut Effects) -> bool {
         let Some(pairing) = &context.pairing else {
             return false;
@@ -173,7 +181,7 @@ impl Turns {
         plan.topics.iter().any(|(name, now)| {
             let is_due = matches!(now.act, Act::Claim | Act::Copy);
             let Some(before) = self.planned.get(name) else {
-                // The pair may have stopped a topic that is newer than the listings.
+                // The reverse mirror may have stopped a topic that is newer than the listings.
                 return is_due || now.phase_of_pair == Phase::Stopped;
             };
 
@@ -183,7 +191,8 @@ impl Turns {
         })
     }
 
-    /// Records the releases by hand, and the commands of the other site.
+    /// Stops the topics whose config overrides were removed manually, or else records the switches
+    /// and failovers of the other site.
     fn store(
         &mut self,
         context: &Context,
@@ -234,7 +243,7 @@ impl Turns {
     fn show_link(&mut self, context: &Context, pairing: &Pairing, effects: &mut Effects) {
         let mirror = &context.mirror;
         let link = pairing.link();
-        // The pair may begin at any moment, and only a listing shows its state topic.
+        // The reverse mirror may start at any moment, and only a listing reveals its state topic.
         if context.upstream.version().is_none() {
             effects.push(Effect::Retry);
         }
@@ -265,7 +274,8 @@ impl Turns {
         self.logged.retain(|name| waiting.contains_key(name));
 
         for (topic, reason) in &waiting {
-            // A new copy of the pair looks like this until its record is read.
+            // A topic that the reverse mirror has just created looks like this until its record is
+            // read, so warn only in the second round.
             if self.waiting.get(topic) != Some(reason) {
                 effects.push(Effect::Retry);
             } else if context.coordinates()
@@ -283,7 +293,7 @@ impl Turns {
     }
 }
 
-/// True if another mirror into this destination has the topic, or has left it to its clients.
+/// True if another mirror into this destination has the topic, or has handed it over to clients.
 fn is_of_another_mirror(
     context: &Context,
     name: &Arc<str>,

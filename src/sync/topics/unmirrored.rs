@@ -1,5 +1,7 @@
-//! Finds the topics that the source has deleted or recreated, and those that the configuration no
-//! longer selects, and keeps their notes up to date. `domain::topics::unmirrored` has the rules.
+//! Detects topics that are no longer mirrored, because the source has deleted or recreated them, or
+//! the configuration no longer selects them. Each gets a note in the state topic, and its
+//! destination topic is kept. If all topics have vanished from the source, with no *survivor*, the
+//! source counts as *wiped* instead. `domain::topics::unmirrored` has the rules.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +26,8 @@ use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use super::selection::Selection;
 
-/// The most topics that the note of a wiped source has. The return of any one refutes the note.
+/// The maximum number of topics in the note about a wiped source. If any of them reappears, the
+/// note is removed.
 const WIPED_SAMPLE: usize = 100;
 
 /// A listing of the source, with the recorded topics that it is known to lack. A listing alone also
@@ -80,13 +83,13 @@ impl UnmirroredTopics {
         self.unnoted.contains_key(name)
     }
 
-    /// True until the state topic says that the source was wiped. A topic that the mirror began
-    /// with before would pass for a survivor.
+    /// True until the state topic says that the source was wiped. A topic that started mirroring
+    /// before that would be mistaken for a survivor.
     pub(super) const fn holds_back_new_topics(&self) -> bool {
         self.is_wipe_unnoted
     }
 
-    /// Takes the listings of a round.
+    /// Handles the listings of a round.
     pub(super) fn review(
         &mut self,
         context: &Arc<Context>,

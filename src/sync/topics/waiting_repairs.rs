@@ -1,5 +1,7 @@
-//! Decides when the topics whose repair waits for an operator get a pass of their early rescue.
-//! Must not read or save records: `early_rescue` does.
+//! While the repair of a diverged topic waits for an operator's approval, retention could delete
+//! the records that exist only on the destination. An *early rescue* saves them in repeated passes.
+//! This file schedules those passes, and cancels one when the operator decides. `early_rescue`
+//! reads and saves the records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,7 +100,7 @@ impl WaitingRepairs {
     }
 }
 
-/// A rescue may end at any moment, because its topic says how far it has come.
+/// A rescue can be cancelled at any moment, because the rescue topic shows how far it got.
 async fn rescue_until_decided(context: &Context, name: &Arc<str>, topic: &WaitingTopic) {
     let is_waiting = || {
         let mut states = topic

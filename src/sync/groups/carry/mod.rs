@@ -1,8 +1,10 @@
-//! Between two active clusters, carries the commits that groups have in a copy at the source to its
-//! original at the destination. Must not decide about one offset: `domain::groups::carried` does.
+//! Syncs consumer offsets backwards when both clusters are active and mirror each other's topics
+//! under a prefix. A group may consume a mirrored topic (the *copy*) on this mirror's source. Its
+//! offsets are then *carried* to the *original* topic on the destination, so that the group can
+//! move there. `domain::groups::carried` translates each offset.
 //!
-//! The opposite mirror has made the copy, and the source's state topic has a record of each commit
-//! that it has made there. This mirror neither copies nor carries these commits, so no commit ever
+//! The opposite mirror created the copy, and records every offset that it commits there in the
+//! source's state topic. This mirror neither syncs nor carries those offsets, so an offset never
 //! returns to the cluster that it came from.
 
 mod originals;
@@ -43,20 +45,20 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a round waits for the newest records of the source's state topic.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The most groups and topics that a message names.
+/// The maximum number of groups and topics that a message names.
 const SHOWN_NAMES: usize = 20;
 
 type DestinationGroups = BTreeMap<Arc<str>, DestinationGroup>;
 
-/// Carries the commits of one mirror. It does nothing unless both directions have a prefix.
+/// Carries the offsets of one mirror. It does nothing unless both directions have a topic prefix.
 pub(super) struct Carrier {
     upstream: Upstream,
     started_at: Instant,
     /// The records of the opposite mirrors, as of the last read of the source's groups.
     opposite: OppositeRecords,
-    /// False if these records can be older than the commits.
+    /// False if these records may be older than the offsets that were read.
     is_current: bool,
-    /// The commits of clients in the copies of the opposite mirrors.
+    /// The offsets that clients have committed in the opposite mirrors' copies.
     in_copies: OffsetsByGroup,
     originals: Originals,
     idle: IdleGroups,
@@ -75,8 +77,8 @@ impl Carrier {
         }
     }
 
-    /// Removes the commits that the opposite mirror has made from the `responses` of the source,
-    /// and keeps those of clients in its copies for [`Self::carry`].
+    /// Removes the offsets that the opposite mirror committed from the source's `responses`, and
+    /// keeps those that clients committed in its copies for [`Self::carry`].
     #[truemirror_host::boxed]
     pub(super) async fn sort_out(
         &mut self,
@@ -106,8 +108,8 @@ impl Carrier {
         }
     }
 
-    /// A mirror records a commit before it makes it. So the end of the source's state topic
-    /// accounts for each commit that was read before.
+    /// A mirror records an offset before it commits it. So reading the source's state topic to its
+    /// end accounts for every offset that was read earlier.
     async fn read_opposite_records(&mut self, context: &MirrorContext) {
         let first_read = async {
             // The first listing of the source shows whether it has a state topic.
@@ -133,7 +135,7 @@ impl Carrier {
         self.opposite = model.opposite_records(destination);
     }
 
-    /// Carries the commits that [`Self::sort_out`] has kept. `shares` names the share groups.
+    /// Carries the offsets that [`Self::sort_out`] has kept. `shares` names the share groups.
     #[truemirror_host::boxed]
     pub(super) async fn carry(
         &mut self,
@@ -155,8 +157,8 @@ impl Carrier {
             return Ok(());
         }
 
-        // A group with a record is compared even if it has nothing to carry, so that its record
-        // ends when a client commits.
+        // A group with a record is compared even if it has nothing to carry, so that its record is
+        // removed once a client commits.
         let carried = carried_records(context, &records.all);
         if !matches!(scope, Scope::Busy(_)) {
             for (_, group, _) in all_commits(&carried) {
@@ -201,7 +203,7 @@ impl Carrier {
         let changes = record_changes(&carried, &commits, &at_destination);
         records.write(changes).await?;
 
-        // The records alone say which carried commits are ours.
+        // Only the records say which carried offsets are ours.
         let mut untracked = OurOffsets::new();
         commit(
             context,
@@ -254,7 +256,7 @@ impl Carrier {
         pending
     }
 
-    /// The commits in the originals, for the `pending` commits in their copies.
+    /// The offsets to commit in the originals, for the `pending` offsets in their copies.
     fn choose_commits(
         &self,
         pending: OffsetsByGroup,
@@ -322,7 +324,8 @@ impl Carrier {
     }
 }
 
-/// Replaces the commits that must wait, and drops those that the destination has then.
+/// Replaces each offset that must wait with an older one, and drops those that the destination then
+/// already has.
 fn delay(
     commit_wait: &mut CommitWait,
     commits: &mut OffsetsByGroup,
@@ -340,7 +343,7 @@ fn delay(
     });
 }
 
-/// The records about commits in topics that are no copies of this mirror.
+/// The records about offsets in topics that this mirror did not create.
 fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupRecords {
     let model = context.states.model();
     let own_copies = model.pick_all_topics(&context.mirror, |_| Some(()));
@@ -350,8 +353,8 @@ fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupReco
         .collect()
 }
 
-/// Drops the groups that have members at the destination, or may have: they run there by
-/// themselves. A record of their refused commits could match a later commit of their members.
+/// Drops the groups that have, or may have, members on the destination, because they run there
+/// independently. A record of a rejected offset could match one that their members commit later.
 async fn leave_out_active(
     context: &MirrorContext,
     pending: &mut OffsetsByGroup,
@@ -373,7 +376,8 @@ async fn leave_out_active(
     }
 }
 
-/// The records that must precede `commits`, and the removals of records whose commits are gone.
+/// The records that must be written before `commits` are sent, and the removals of records whose
+/// offsets are gone.
 fn record_changes(
     carried: &GroupRecords,
     commits: &OffsetsByGroup,

@@ -1,5 +1,7 @@
-//! Finds the originals of the source's copies at the destination, and checks that their offsets
-//! mean the same records. Must not read or change a commit.
+//! When both clusters are active, consumer offsets are synced from a mirrored topic on the source
+//! (the *copy*) back to its *original* on the destination. This file finds the original of each
+//! copy, and checks that an offset refers to the same record in both. It neither reads nor commits
+//! consumer offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,14 +33,15 @@ struct Original {
 /// all names.
 #[derive(Default)]
 pub(super) struct Originals {
-    /// Clients of their own, because those of the mirror forget the topics that it does not copy.
+    /// Separate clients, because the mirror's own drop the metadata of topics that it does not
+    /// mirror.
     clusters: Option<BySide<Cluster>>,
     by_copy: BTreeMap<Arc<str>, Original>,
-    /// By copy: the likely name of an original that the destination hides.
+    /// For each copy, the likely name of an original that truemirror is not authorized to see.
     hidden: BTreeMap<Arc<str>, Arc<str>>,
     /// The copies that the last round had no time to compare. The next round begins with them.
     postponed: BTreeSet<TopicPartition>,
-    /// The copies about which the log has a warning.
+    /// The copies for which a warning has been logged.
     warned: BTreeSet<Arc<str>>,
 }
 
@@ -56,7 +59,7 @@ impl Originals {
             .collect()
     }
 
-    /// The name for a grant on the original of a copy.
+    /// The name of a copy's original, for use in a command that grants access to it.
     pub(super) fn likely_name(&self, copy: &str) -> Option<&str> {
         let known = self.by_copy.get(copy).map(|original| &*original.name);
         known.or_else(|| self.hidden.get(copy).map(|name| &**name))
@@ -72,8 +75,9 @@ impl Originals {
         self.clusters.clone()
     }
 
-    /// Looks up the unknown originals of the copies in which groups have `commits`. The topic id
-    /// decides. A group whose original is hidden counts as denied.
+    /// Looks up the originals that are not known yet, for the copies in which groups have
+    /// `commits`. They are matched by topic ID. A group counts as denied if truemirror may not see
+    /// its original.
     pub(super) async fn find(
         &mut self,
         context: &MirrorContext,
@@ -111,7 +115,7 @@ impl Originals {
             let id = copy.original_id;
             let has_id = |candidate: &&str| !id.is_zero() && listing.topic_id(candidate) == id;
             if let Some(found) = original_names(&copy.name).find(has_id) {
-                // This mirror writes the commits in its own copies by other rules.
+                // Offsets in this mirror's own destination topics are synced by other rules.
                 let found = Arc::from(found);
                 if context
                     .states
@@ -135,8 +139,9 @@ impl Originals {
         }
     }
 
-    /// The logs of those `copies` from which a commit may be carried. Call this after the read of
-    /// the commits: the owner of a copy can be down, or may not have noticed a difference yet.
+    /// The logs of those `copies` from which an offset may be carried. Call this after reading the
+    /// offsets: the process that mirrors a copy may be down, or may not have noticed a difference
+    /// yet.
     #[truemirror_host::boxed]
     pub(super) async fn equal_logs(
         &mut self,
@@ -207,7 +212,7 @@ impl Originals {
             }
         };
 
-        // A copy grows behind its original, so this order never shows it ahead by mistake.
+        // A copy trails its original, so reading it first never makes it appear to be ahead.
         let limit = clusters.source.options().request_timeout;
         let (copy_logs, _) = logs(&clusters.source, copies.clone(), limit).await;
         let (original_logs, _) = logs(&clusters.destination, originals, limit).await;
@@ -275,8 +280,9 @@ async fn list(
     cluster.refresh(Topics::Named(Vec::from_iter(topics))).await
 }
 
-/// The possible name of the original of `copy` that the destination hides. Of several such names,
-/// the one behind the separator of this mirror's own `prefix` is the most likely.
+/// The likely name of the original of `copy`, if truemirror is not authorized to see it. Among
+/// several candidates, the one that follows the separator of this mirror's own `prefix` is
+/// preferred.
 fn hidden_name<'n>(copy: &'n str, prefix: &str, listing: &Metadata) -> Option<&'n str> {
     let is_hidden = |name: &&str| {
         let topic = listing.topics.get(*name);

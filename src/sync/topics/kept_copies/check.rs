@@ -1,4 +1,7 @@
-//! Brings the note of each copy up to date, and deletes the copies that have expired.
+//! When a source topic is deleted or recreated, its *copy* on the destination is kept for
+//! `keep_deleted`. This file checks each such copy: it reads its contents, works out its *outlook*
+//! (it expires, is replaced by the new topic, or is kept for a reason), and stores that in the
+//! state topic. It deletes the copies that have expired.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -71,7 +74,8 @@ impl<'c> CheckedCopy<'c> {
         .await
     }
 
-    /// The outlook by these facts. The first consumers that are read are those of the deletion.
+    /// The outlook given these facts. The first consumer offsets that are read are stored as those
+    /// at the time of the deletion.
     pub(super) fn outlook(
         &mut self,
         surroundings: Surroundings,

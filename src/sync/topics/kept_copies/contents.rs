@@ -1,5 +1,7 @@
-//! Reads the copy of a deleted topic once, to find its size and the records that the active cluster
-//! never had. The original is gone, so only the producer id of a batch tells who wrote it.
+//! When a source topic is deleted or recreated, its copy on the destination is kept for a while.
+//! Before that copy may be removed, this file reads it once, to find its size and any records that
+//! the active cluster never had. The original is gone, so only a batch's producer ID tells whether
+//! truemirror or a client wrote it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ use truemirror_kafka::records::log::Log;
 use crate::topics::context::Context;
 use crate::topics::step_error::StepError;
 
-/// The most bytes that one call reads, so that a large copy does not hold up the others.
+/// The maximum number of bytes that one call reads, so that a large copy does not hold up the
+/// others.
 const BYTES_AT_ONCE: u64 = 256 << 20;
 
 /// Adds the batches that `contents` does not have yet.

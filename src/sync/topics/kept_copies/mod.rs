@@ -1,5 +1,6 @@
-//! Applies `mirror.policy.keep_deleted` to the copies of deleted and recreated topics. This file
-//! decides when they are checked. `domain::topics::kept_copy` decides what becomes of each.
+//! Applies `mirror.policy.keep_deleted`. When a source topic is deleted or recreated, its *copy* on
+//! the destination is kept until it expires, or is replaced by the new topic. This file schedules
+//! the checks of these copies. `domain::topics::kept_copy` decides what becomes of each.
 //!
 //! # Why a removal is safe
 //!

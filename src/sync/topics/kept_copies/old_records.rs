@@ -1,5 +1,6 @@
-//! Deletes the rescue topics with the old records of recreated topics once `keep_deleted` has
-//! passed. No other rescue topic expires.
+//! When a source topic is recreated, the records of its old destination topic are saved in a rescue
+//! topic. This file deletes those rescue topics once `keep_deleted` has passed, unless a group is
+//! reading them. No other rescue topic expires.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
     let model = context.states.model();
     let mut notes = model.old_records(&context.mirror);
 
-    // The time of a rescue topic begins when the old copy is gone. A replacement records the name
-    // before this note, so this order of the reads misses none.
+    // A rescue topic's expiry period starts when the old copy is gone. A replacement records the
+    // name before this note, so reading in this order misses none.
     let copies = model.kept_copies(&context.mirror).into_values();
     let being_saved: BTreeSet<_> = copies
         .filter_map(|copy| Some(copy.rescue?.old_records))

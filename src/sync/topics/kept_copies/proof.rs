@@ -1,4 +1,7 @@
-//! Reads the facts that a removal needs anew, and deletes a topic by its id.
+//! The last step before truemirror deletes the destination's copy of a topic that was deleted or
+//! recreated on the source. It rereads the facts that make the deletion safe: who consumes the
+//! copy, which topics the source has, and which cluster is active. It then deletes the topic by ID,
+//! so that a newer topic of the same name cannot be hit.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -19,7 +22,7 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::topics::context::Context;
 use crate::topics::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
 
-/// The groups of the destination, and both sites after that.
+/// The destination's groups, and the state of both sites as read after them.
 pub(super) struct FreshFacts {
     pub(super) source: Arc<Metadata>,
     pub(super) surroundings: Surroundings,

@@ -1,5 +1,6 @@
-//! Makes room for a recreated topic: saves the records of the old copy in rescue topics, and deletes
-//! the copy. Kafka deletes its consumer offsets with it, so they never apply to the new topic.
+//! Makes room on the destination for a topic that was recreated on the source: saves the records of
+//! the old destination topic (the *copy*) in rescue topics, and deletes it. Kafka deletes its
+//! consumer offsets with it, so they never apply to the new topic.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -102,7 +103,7 @@ async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(
     };
     copy.kept.rescue = Some(names.clone());
     copy.store().await?;
-    // Without this note, the rescue topic would pass for one with lost records.
+    // Without this note, the rescue topic would be mistaken for one with lost records.
     context
         .set_note(&names.old_records, Note::OldRecords(OldRecords::default()))
         .await?;

@@ -12,7 +12,7 @@ use truemirror_kafka::consumer_groups::readers::active_groups;
 use super::Notes;
 use crate::topics::context::Context;
 
-/// The most groups that the note of a copy names.
+/// The maximum number of groups that the note of a copy names.
 const NAMED_GROUPS: usize = 20;
 
 /// By topic.

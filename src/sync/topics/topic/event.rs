@@ -1,5 +1,7 @@
-//! The events of a topic, and the one function through which they change it. Must not decide
-//! anything itself.
+//! The events of one mirrored topic's state machine, and `Topic::on`, the only function through
+//! which they change it. It only dispatches to the handlers in this folder. To *hold* a topic means
+//! to apply the config overrides that mirroring needs, and a *step* is asynchronous work for the
+//! topic, such as creating it.
 
 use std::sync::Arc;
 
@@ -22,7 +24,8 @@ pub(in crate::topics) enum TopicEvent<'e> {
         original: &'e TopicMetadata,
         history: Vec<CommonRecords>,
     },
-    /// Follows `SourceListed` if no step of the topic waits or runs. `claims` gives its standing.
+    /// Follows `SourceListed` if no step of the topic is queued or running. `claims` says whether
+    /// this mirror may take the topic.
     BothListed {
         original: &'e TopicMetadata,
         copy: Option<&'e TopicMetadata>,
@@ -54,7 +57,7 @@ pub(in crate::topics) enum TopicEvent<'e> {
         are_topics_known: bool,
     },
 
-    /// The data path needs the held configs.
+    /// The data path needs the config overrides.
     HoldRequested {
         is_mirror_deleted: bool,
     },
@@ -69,7 +72,7 @@ pub(in crate::topics) enum TopicEvent<'e> {
 pub(in crate::topics) enum FollowUp {
     None,
     Publish,
-    /// The topic begins again as a new one.
+    /// The topic starts over as a new one.
     Forget,
 }
 

@@ -1,5 +1,7 @@
-//! Changes a topic by the listings of both clusters, and chooses its next step. Must not send a
-//! request: steps are only queued.
+//! Updates a mirrored topic's state from the metadata of both clusters. It detects by topic ID that
+//! the source topic (the *original*) or the destination topic (the *copy*) was deleted or
+//! recreated. Otherwise it chooses the next step: create the copy, add partitions, or *hold* it,
+//! which means applying the config overrides for mirroring. Steps are only queued here.
 
 use std::sync::Arc;
 
@@ -36,7 +38,7 @@ pub(super) enum ListedIdentity {
 }
 
 impl Topic {
-    /// Takes the source's topic and the history of both logs. A running step keeps its history.
+    /// Stores the source's topic and the history of both logs. A running step keeps its history.
     pub(super) fn on_listed(
         &mut self,
         context: &Context,
@@ -235,8 +237,8 @@ impl Topic {
     /// is accepted then, and both logs are compared like any others. An operator's `start` can come
     /// before the first listing that shows the new topic.
     fn is_untouched(&self, context: &Context) -> bool {
-        // The record of a stopped topic changes with the next hold, and nothing is copied before
-        // it.
+        // The record of a stopped topic changes when its overrides are next applied, and nothing is
+        // mirrored before that.
         let is_unheld = context.record(&self.name).is_some_and(|record| {
             record.restored_configs.is_empty()
                 && (record.last_round_made || record.source_topic_id.is_zero())
@@ -250,7 +252,7 @@ impl Topic {
             })
     }
 
-    /// Refuses the topic if it belongs to others, or chooses its next step.
+    /// Rejects the topic if it belongs to another mirror or to clients, or chooses its next step.
     pub(super) fn reconcile(
         &mut self,
         context: &Arc<Context>,
@@ -286,7 +288,7 @@ impl Topic {
             Standing::New | Standing::Recorded | Standing::HandedOver(_) => {}
         }
 
-        // A paused or stopped topic is not widened or held.
+        // A paused or stopped topic gets no new partitions and no overrides.
         if desired != DesiredState::Mirroring && self.is_ready() {
             return;
         }
@@ -357,7 +359,7 @@ impl Topic {
         context.coordinates() && context.record(&self.name).is_some_and(lacks_id)
     }
 
-    /// Takes the partitions that a stop has added if this process missed the wait. It may become
+    /// Adopts the partitions that a stop has added, if this process missed the wait. It may become
     /// their owner.
     fn follow_added(&mut self, context: &Context) {
         let partitions = &mut self.entry.partitions;
@@ -435,8 +437,8 @@ impl Topic {
         }
     }
 
-    /// Takes the partitions that another process has added to the copy, if no listing of the source
-    /// will bring them. A partition gets an owner only if the leader of the group knows it, and a
+    /// Adopts the partitions that another process has added to the copy, if no listing of the
+    /// source will report them. A partition gets an owner only if the group leader knows it, and a
     /// stop waits for every partition.
     fn follow_widened(&mut self, context: &Context, has_source: bool, copy: &TopicMetadata) {
         let is_ours = |record: TopicValue| {

@@ -1,6 +1,11 @@
-//! The state of one topic of a mirror. Only [`Topic::on`] changes it, through `listing` after a
-//! round, `records` after a change of the state topic, and `results` after a step. This file has the
-//! transitions that they share. Must not send a request: steps are only queued.
+//! The reconciler's state machine for one mirrored topic. Its *gate* tells the data path whether
+//! records may be mirrored: only once the topic is *held*, which means that its config overrides
+//! are in place, and not while it has failed.
+//!
+//! Only [`Topic::on`] changes the state: through `listing` after both clusters were listed,
+//! `records` after a change in the state topic, and `results` after a step such as creating the
+//! topic. This file has the transitions that they share. It only queues steps, and sends no
+//! requests.
 
 mod event;
 mod listing;
@@ -40,9 +45,10 @@ pub(super) struct Topic {
     entry: TopicEntry,
     phase: Phase,
     seen: SeenRecords,
-    /// The data path has requested to hold its configs.
+    /// True if the data path has requested the config overrides.
     hold_wanted: bool,
-    /// The mirror begins with this topic: another mirror may want it at the same time.
+    /// True while the mirror is starting on this topic, when another mirror may want it at the same
+    /// time.
     new_claim: bool,
     /// Listings of the source in a row that lacked the topic.
     missed_at_source: u32,
@@ -136,7 +142,7 @@ impl Topic {
             .map(|index| context.partition(&self.name, index).unwrap_or_default())
     }
 
-    /// True if the owner of each partition has compared both logs and copies on. A resumed
+    /// True if the owner of each partition has compared both logs and is mirroring. A resumed
     /// partition is MIRRORING before its comparison, so it proves nothing.
     pub(super) fn is_found_equal(&self, context: &Context) -> bool {
         self.is_found_equal_in(context, |_| true)
@@ -162,7 +168,8 @@ impl Topic {
         effects.push(Effect::Queue(Arc::clone(&self.name), work));
     }
 
-    /// Takes the destination topic, and holds it if the data path waits for that.
+    /// Accepts the destination topic, and applies its overrides if the data path is waiting for
+    /// them.
     fn on_prepared(&mut self, ready: Ready, effects: &mut Effects) {
         self.phase.apply(Change::StepEnded);
         if self.failed_for_good() {
@@ -182,8 +189,8 @@ impl Topic {
         }
     }
 
-    /// Takes a recreated destination topic. All of its records will be copies, so its configs are
-    /// held at once.
+    /// Accepts a recreated destination topic. It will contain only mirrored records, so its
+    /// overrides are applied immediately.
     fn on_renewed(&mut self, context: &Context, topic_id: TopicId, effects: &mut Effects) {
         self.entry.destination_topic_id = topic_id;
         self.entry.gate = TopicGate::Unheld;
@@ -199,8 +206,8 @@ impl Topic {
         }
     }
 
-    /// Refuses a topic that belongs to others. If another mirror copies it, also removes this
-    /// mirror's record: by that record, this mirror would stop or restore the topic of the other.
+    /// Rejects a topic that belongs to others. If another mirror copies it, this mirror's record is
+    /// removed too. With that record, this mirror would stop or restore the other's topic.
     fn refuse(&mut self, context: &Arc<Context>, obstacle: &TopicObstacle, effects: &mut Effects) {
         let has_rival = matches!(obstacle, TopicObstacle::CopiedBy(_));
         if has_rival && context.record(&self.name).is_some() && context.coordinates() {
@@ -223,8 +230,8 @@ impl Topic {
         self.fail_if_wanted(context, reason, Failure::Temporary);
     }
 
-    /// Fails the topic because the source is another cluster. The log has the reason already, once
-    /// for all topics.
+    /// Fails the topic because the source is a different cluster. The reason has already been
+    /// logged, once for all topics.
     fn halt(&mut self, context: &Context, reason: &Reason) {
         self.logged = Some(reason_text::encode(reason));
         self.fail(context, reason, Failure::Permanent);
@@ -260,7 +267,7 @@ impl Topic {
         };
     }
 
-    /// True if the log does not have this text yet. The caller logs it.
+    /// True if this text has not been logged yet. The caller logs it.
     fn is_new_text(&mut self, text: &str) -> bool {
         self.logged.replace(text.to_owned()).as_deref() != Some(text)
     }

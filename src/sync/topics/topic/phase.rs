@@ -1,4 +1,6 @@
-//! The phase of a topic, and what it remembers between two events. Must not read the state topic.
+//! The lifecycle phases of a mirrored topic in the reconciler: whether its destination topic (its
+//! *copy*) is usable, and whether a *step* such as creating it is queued or running. It also has
+//! what a topic remembers from earlier listings and state records, in order to detect changes.
 
 /// ```text
 ///                  no step      a step waits or runs
@@ -20,7 +22,7 @@ pub(super) enum Change {
     StepQueued,
     StepEnded,
     CopyAccepted,
-    /// Both logs must be compared again before the copy goes on.
+    /// Both logs must be compared again before mirroring continues.
     CopyGivenUp,
 }
 
@@ -57,7 +59,7 @@ pub(super) enum CopySighting {
 /// each of them can change in any phase.
 #[derive(Debug, Default)]
 pub(super) struct SeenRecords {
-    /// The record had held configs.
+    /// The record had config overrides.
     pub(super) hold: bool,
     /// The mirror's coordinator was recreating the topic.
     pub(super) recreation: bool,

@@ -1,5 +1,7 @@
-//! Changes a topic by its records in the state topic: finds out that it was started, recovered,
-//! recreated, compared or stopped. Must not write a record.
+//! Updates a mirrored topic's state from its records in the state topic, which show that it was
+//! started, recovered, recreated, compared or stopped, possibly by another process. It then queues
+//! the step that follows: a repair, a *hold* (applying the config overrides for mirroring), or
+//! restoring the configs. It writes no records.
 
 use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -13,7 +15,7 @@ use crate::topics::events::{Effect, Effects, TopicWork};
 use crate::topics::reasons;
 
 impl Topic {
-    /// True if the topic failed permanently, and may begin again. Usually an operator has recovered
+    /// True if the topic failed permanently, and may start over. Usually an operator has recovered
     /// it.
     pub(super) fn check_recovery(&mut self, context: &Context) -> bool {
         if !self.failed_for_good() {
@@ -52,7 +54,8 @@ impl Topic {
         false
     }
 
-    /// True if the mirror's coordinator has recreated the topic. Takes the new topic then.
+    /// True if the mirror's coordinator has recreated the topic. In that case the new topic is
+    /// adopted.
     pub(super) fn follow_recreation(
         &mut self,
         context: &Context,

@@ -1,4 +1,6 @@
-//! Changes a topic when one of its steps starts or ends. Must not run a step.
+//! Updates a mirrored topic's state when one of its *steps* starts or ends. A step creates the
+//! topic, *holds* it (applies the config overrides for mirroring), restores its configs, or repairs
+//! it. `steps` runs them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +18,8 @@ use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, Event, StepResult, TopicWork};
 use crate::topics::step_error::StepError;
 
-/// Two mirrors can begin with the same topic at the same time. They write to different partitions
-/// of the state topic, so each waits this long for the record of the other.
+/// Two mirrors can start on the same topic at the same time. They write to different partitions of
+/// the state topic, so each waits this long for the other's record.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 
 impl Topic {
@@ -28,7 +30,7 @@ impl Topic {
         self.new_claim |= claims && context.record(&self.name).is_none();
     }
 
-    /// Takes the result of a step. The reconciler itself retries a restore or a recreation.
+    /// Handles the result of a step. The reconciler itself retries a restore or a recreation.
     pub(super) fn step_ended(
         &mut self,
         context: &Arc<Context>,
@@ -42,7 +44,7 @@ impl Topic {
             StepResult::Prepared {
                 result: Ok(ready), ..
             } => self.on_prepared(ready, effects),
-            // The topic cannot grow: mirror on with the partitions that it has.
+            // Partitions cannot be added, so keep mirroring the existing ones.
             StepResult::Prepared {
                 partitions,
                 result: Err(StepError::Refused(reason)),
@@ -55,7 +57,8 @@ impl Topic {
                 self.entry.refused = Some(RefusedPartitions { partitions, reason });
             }
             StepResult::Held(Ok(hold)) => self.on_held(context, hold, effects),
-            // The topic was held before: mirror on with the configs that are in force.
+            // The topic already had overrides, so keep mirroring with the configs that are in
+            // force.
             StepResult::Held(Err(StepError::Refused(reason))) if self.is_held() => {
                 self.log_failure(context, &reason, Failure::Temporary);
             }
@@ -87,7 +90,7 @@ impl Topic {
                 &reason.or_code(Code::TopicRequestRefused),
                 Failure::Temporary,
             ),
-            // The contact of the cluster reports that it is unreachable, once for all topics.
+            // An unreachable cluster is reported elsewhere, once for all topics.
             StepError::Unreached(reason) => {
                 debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic is waiting");
             }
