@@ -1,5 +1,6 @@
-//! Looks among the groups and transactional ids of the destination for signs of applications with
-//! positions outside Kafka. Must not ask the source, which may be dead.
+//! Looks for signs of applications that store their offsets outside Kafka, where truemirror cannot
+//! sync them, so that a failover can warn about them. A sign is a group or transactional ID that is
+//! typical of such an application. Only the destination is queried, because the source may be down.
 
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::list_groups;
 use truemirror_kafka::offsets::transactions::transactional_ids;
 
-/// A failover does not wait for the signs, so a slow broker must not hold up those of the others.
+/// The timeout for each broker. It is short because a failover does not wait for the signs, and one
+/// slow broker must not delay the results of the others.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Leaves out a broker that fails or is slow. A missing sign proves nothing in any case, and the
-/// command says so.
+/// Skips brokers that fail or respond slowly. Finding no sign never proves that there is no such
+/// application, and the command says so.
 #[truemirror_host::boxed]
 pub async fn read_signs(destination: &Cluster) -> Signs {
     let brokers: Vec<BrokerId> = destination.leaders().brokers.keys().copied().collect();
@@ -37,7 +39,7 @@ pub async fn read_signs(destination: &Cluster) -> Signs {
 }
 
 async fn signs_of_groups(destination: &Cluster, broker: BrokerId) -> Option<Signs> {
-    // The stop itself needs the lanes for groups and for metadata.
+    // The connections for groups and for metadata are left free for the failover itself.
     let connection = destination.broker(broker, Lane::Compare).await.ok()?;
     let request_timeout = destination.options().request_timeout;
     let groups = list_groups(&connection, request_timeout).await.ok()?;

@@ -1,4 +1,7 @@
-//! Counts the records that a stop has left at the source. Must not record them: `stop_results` does.
+//! Counts the records that were not mirrored when a topic was stopped, and so exist only on the
+//! source. The process that mirrored a partition (its *owner*) reports where it stopped. If the
+//! source is reachable, this file reads the log after that offset (the *tail*) to get a more
+//! precise count. `stop_results` stores the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +26,11 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::forecast::count_missing;
 
-/// The time limit of each response of the source, and for the reports of the owners. The operator
-/// waits for the result.
+/// The timeout for each response from the source, and for the owners' reports. It is short because
+/// the operator is waiting for the result.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time limit for counting the records of all partitions.
+/// The timeout for counting the records of all partitions.
 const COUNTING_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) type Stopped = BTreeMap<TopicPartition, StoppedPartition>;
@@ -37,7 +40,8 @@ pub(crate) struct LeftRecords<'c> {
 }
 
 impl LeftRecords<'_> {
-    /// Narrows the reports by the logs of the source, and adds its partitions that have no copy.
+    /// Refines the owners' reports by reading the source's logs, and adds the source partitions
+    /// that were never mirrored.
     pub(crate) async fn count_at_source(
         &self,
         stops: &BTreeMap<Arc<str>, StopNote>,
@@ -54,7 +58,7 @@ impl LeftRecords<'_> {
             let partitions = indexes.map(|index| TopicPartition::of(topic, *index));
 
             let record = model.topic(&context.mirror, topic).unwrap_or_default();
-            // A topic that was created again has none of the records that the stop has left.
+            // A recreated topic no longer has the records that the stop left behind.
             let is_original = !is_gone(record.source_topic_id, listing.id_of(topic));
             if stops.get(topic).is_some_and(|stop| stop.is_uncopied) {
                 uncopied.extend(partitions);
@@ -86,8 +90,8 @@ impl LeftRecords<'_> {
         }
     }
 
-    /// No owner knows where these logs agree, so their records are compared. That gives only a
-    /// lower bound: the way back may have removed records of the source since the stop.
+    /// No owner knows up to where these logs match, so their records are compared. The result is
+    /// only a lower bound, because a failback may have removed source records since the stop.
     async fn compare_uncopied(&self, partitions: Vec<TopicPartition>) -> Stopped {
         let context = self.context;
         let listing = timeout(RESPONSE_TIMEOUT, context.destination.refresh(Topics::All)).await;
@@ -103,7 +107,8 @@ impl LeftRecords<'_> {
             counts = count_missing(context, &listing, &copies, &originals, COUNTING_TIMEOUT).await;
         }
 
-        // In a conflict, an earlier failover has ended the copy, so the records are later writes.
+        // In a conflict, an earlier failover already ended mirroring, so these records were written
+        // after it.
         let plan = context
             .states
             .pairing(&context.mirror)
@@ -182,7 +187,7 @@ impl LeftRecords<'_> {
         let start = partition.end_offset.max(source.log_start);
         let log = log.within(RESPONSE_TIMEOUT);
 
-        // The pair begins to copy into the source as soon as the topic is writable.
+        // The reverse mirror starts writing to the source as soon as the topic is writable here.
         let has_pair = self.context.states.pairing(&self.context.mirror).is_some();
         let read = TailRead {
             log,
@@ -196,7 +201,7 @@ impl LeftRecords<'_> {
         };
         let counted = read.count(deadline).await;
 
-        // If the owner has got no answer, any decided record can be older than the stop.
+        // If the owner got no response from the source, any committed record may predate the stop.
         let decided_end = partition.decided_end.unwrap_or(source.last_stable);
         let decided_end = decided_end.min(counted.end_offset).max(start);
         let deciding = count_committed(&read.log, start, decided_end);
@@ -217,7 +222,8 @@ impl LeftRecords<'_> {
     }
 }
 
-/// A partition that only the source has. A stop adds no partition to a topic that was halted.
+/// The result for a partition that exists only on the source. A stop does not create partitions for
+/// a topic that was paused or had failed.
 fn without_copy(
     name: &TopicPartition,
     source: Option<SourceOffsets>,

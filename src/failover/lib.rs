@@ -1,6 +1,7 @@
-//! The work around a failover and the way back: forecasts and results of stops, the switch, its
-//! write fence, leader epochs and the watch for forgotten producers. Must not stop a partition: its
-//! owner does.
+//! Everything around moving clients to the other cluster: failover forecasts and results, the
+//! planned switch and its write fence, raising leader epochs and producer IDs, and detecting
+//! producers that still write to the old cluster. Partitions are not stopped here, but by the
+//! process that mirrors them.
 
 pub mod application_signs;
 pub mod epochs;

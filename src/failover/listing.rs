@@ -1,5 +1,6 @@
-//! Lists the topics of a mirror at its source now, for a stop or a forecast. Must not prepare a
-//! topic: `sync::topics` does.
+//! Fetches a fresh list of a mirror's topics from the source, so that a stop or a forecast also
+//! covers topics that were created moments ago. It does not create them on the destination;
+//! `sync::topics` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +15,10 @@ use truemirror_domain::topics::desired::{TopicGate, another_source};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::context::MirrorContext;
 
-/// The time for a source that was unreachable to show that it is back.
+/// The shorter timeout for a source that was already unreachable.
 const GONE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The time limit of a listing. The operator waits for it.
+/// The timeout for a listing. The operator waits for it.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the source of one mirror. Cheap to clone.
@@ -75,7 +76,8 @@ impl Lister {
         }
     }
 
-    /// The topics that the mirror has or would begin with, with their numbers of partitions.
+    /// The topics that the mirror already has or would start mirroring, with their partition
+    /// counts.
     pub(crate) fn selected_topics(&self, source: &Metadata) -> BTreeMap<Arc<str>, i32> {
         let states = &self.context.states;
         let mirror = &self.context.mirror;

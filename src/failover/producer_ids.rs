@@ -1,6 +1,10 @@
-//! Keeps the standby's producer IDs above those of the active cluster, in the process that
-//! coordinates the mirror. It holds no lock, so it cannot delay a failover. Must not choose the
-//! distance: `domain::failover::producer_ids` does.
+//! Keeps the standby's producer IDs above those of the active cluster, for pairs with
+//! `shared_address`. A running producer keeps its ID when it moves to the standby. If another
+//! producer had the same ID there, the broker would drop batches as duplicates. So this job
+//! requests IDs from the standby and discards them until it is far enough ahead.
+//!
+//! It runs in the process that coordinates the mirror, and holds no lock, so it cannot delay a
+//! failover. `domain::failover::producer_ids` chooses the margin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +26,7 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 use truemirror_wire::api::producers::InitProducerIdRequest;
 use truemirror_wire::error_code::ErrorCode;
 
-/// The pause between two looks at the roles of the clusters, and before a retry.
+/// The pause between two checks of the clusters' roles, and before a retry.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A round advances the standby for a second, in bursts of requests.
@@ -33,13 +37,13 @@ const IDS_PER_BURST: i64 = IDS_PER_SECOND / BURSTS_PER_ROUND;
 /// A broker has no ID while it fetches its next block from the controller.
 const ATTEMPTS: usize = 20;
 
-/// The last ID of each broker.
+/// The latest producer ID that each broker has handed out.
 type LastIds = BTreeMap<BrokerId, i64>;
 
-/// Why the margin is not proved.
+/// Why the standby is not known to be far enough ahead.
 enum Doubt {
     Known(String),
-    /// A request has failed, which is reported only if it lasts.
+    /// A request failed. This is reported only if it persists.
     Unanswered(String),
 }
 

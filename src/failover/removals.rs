@@ -1,5 +1,7 @@
-//! Finds out which records a mirror would remove at the destination after `start`, `resume` or
-//! `recover`. Must not change a cluster, nor compare logs itself: `truemirror_removal` does.
+//! Previews which records a mirror would remove from the destination after `start`, `resume` or
+//! `recover`, so that the command can show them and ask for approval. Records are removed if the
+//! destination has diverged from the source, or holds the old copy of a recreated topic. This file
+//! changes nothing, and `truemirror_removal` compares the logs.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -29,13 +31,14 @@ use truemirror_wire::mirror_rpc::{MirrorRemovals, PartitionCut, RemovalQuery, To
 /// Topics that are compared at the same time.
 const COMPARED_AT_ONCE: usize = 4;
 
-/// The part of the time limit in which a pair compares logs. The rest is for an upper bound.
+/// The fraction of the timeout that a pair spends comparing logs. The rest is reserved for
+/// computing an upper bound.
 const SHARE_OF_COMPARISON: f64 = 0.8;
 
 /// How long to wait for the source's state topic. Without it, whole logs are compared.
 const SOURCE_STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time limit for the offsets of the old copy of a recreated topic.
+/// The timeout for reading the offsets of the old copy of a recreated topic.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Previews the removals of one mirror. Cheap to clone.
@@ -49,7 +52,8 @@ pub struct Previews {
 
 /// What the previews of all topics of one query share.
 struct Clusters {
-    /// With connections of their own: those of the mirror forget the topics that it does not copy.
+    /// Both clusters, on separate connections: the mirror's own clients drop the metadata of topics
+    /// that are not being mirrored.
     listed: BySide<Listed>,
     /// The state topic of the source, if it could be read in time.
     source_states: Option<ReadModel>,
@@ -74,7 +78,8 @@ impl Previews {
 
         names.retain(|name| {
             let record = model.topic(mirror, name).unwrap_or_default();
-            // No mirror copies a rescue topic: `recover` only acknowledges its task.
+            // Rescue topics are never mirrored. For them, `recover` only acknowledges the required
+            // action.
             !is_rescue_topic(name) && (query.starts || record.desired == DesiredState::Mirroring)
         });
 
@@ -274,7 +279,8 @@ impl Previews {
         let takeover = takeover.map(|takeover| takeover.of(subject.clusters.destination.clone()));
         let previewing = subject.preview(takeover.as_ref());
 
-        // A topic whose turn comes too late may well be equal, so it gets no upper bound.
+        // A topic whose comparison starts too late may well be identical, so it is not given an
+        // upper bound.
         let has_pair = self.context.states.pairing(mirror).is_some();
         let preview = if has_pair && Instant::now() < compare_until {
             match timeout_at(compare_until, previewing).await {
@@ -312,7 +318,7 @@ fn topics_to_compare<'m>(
         return Ok(None);
     };
 
-    // The mirror refuses a copy with more partitions before it compares anything.
+    // The mirror rejects a destination topic with more partitions before it compares anything.
     if destination.partitions.len() > source.partitions.len() {
         return Ok(None);
     }

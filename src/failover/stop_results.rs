@@ -1,6 +1,8 @@
-//! Records the result of each stop, in the process that coordinates the mirror: collects the
-//! reports of the owners, and has `left_records` count the rest. A stop never waits for
-//! this job. Must not judge a result: `domain::failover::stop_result` does.
+//! Records the result of a switch or failover for each topic: where its partitions stopped, and how
+//! many records were left on the source. The job runs in the mirror's coordinator. It collects
+//! reports from the processes that mirrored the partitions (their *owners*), and `left_records`
+//! counts the rest. A stop never waits for this job, and `domain::failover::stop_result` interprets
+//! the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,10 +29,10 @@ use crate::left_records::{LeftRecords, RESPONSE_TIMEOUT, Stopped};
 /// The least time between two rounds.
 const SPACING: Duration = Duration::from_millis(50);
 
-/// The pause before a result that could not be recorded is made again.
+/// The pause before retrying a result that could not be recorded.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often a source that has answered during the stop is asked for its topics.
+/// How many metadata requests to try if the source was responding during the stop.
 const LISTING_ATTEMPTS: usize = 3;
 
 /// Asks the owners of the mirror's partitions, in all processes.
@@ -100,7 +102,7 @@ impl ResultJob {
             (value.state != PartitionState::Stopped).then_some(())
         });
         for MirrorPartition { partition, .. } in unstopped.keys() {
-            // An earlier topic of the same name can have left the states of more partitions.
+            // An earlier topic with the same name may have left states for additional partitions.
             let is_left_over = leaders.partition(partition).is_none()
                 && model
                     .topic(mirror, &partition.topic)
@@ -127,8 +129,8 @@ impl ResultJob {
             listing = self.list_source(stops).await;
         }
         if let Some(listing) = &listing {
-            // An owner that copies no last record asks the source while it stops, and does not wait
-            // for the response.
+            // An owner that skips the final catch-up queries the source's end offset while it
+            // stops, without waiting for the response.
             let deadline = Instant::now() + RESPONSE_TIMEOUT;
             while stopped.values().any(awaits_source_end) && Instant::now() < deadline {
                 sleep(2 * SPACING).await;
@@ -178,7 +180,7 @@ impl ResultJob {
 
             let copied_end = || model.history(&key).map_or(0, |turn| turn.copied_end);
             let partition = match observations.get(&key.partition).and_then(|seen| seen.stop) {
-                // A report about such a topic is that of an earlier stop.
+                // For a topic that was not being mirrored, any report belongs to an earlier stop.
                 _ if stop.is_uncopied => StoppedPartition::at(copied_end(), Ending::Uncopied),
                 Some(reported) => reported,
                 None => StoppedPartition::at(copied_end(), Ending::Unreported),
@@ -188,7 +190,7 @@ impl ResultJob {
         stopped
     }
 
-    /// False for a source without a sign of life. A failover must not wait for it once more.
+    /// False if the source shows no sign of life, so that a failover does not wait for it again.
     fn may_source_answer(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &Stopped) -> bool {
         let since_last_answer = self.context.source_contact.view().since_last_answer;
         let mut partitions = stopped.values();
@@ -201,7 +203,7 @@ impl ResultJob {
     async fn list_source(&self, stops: &BTreeMap<Arc<str>, StopNote>) -> Option<Arc<Metadata>> {
         let topics = Topics::Named(stops.keys().cloned().collect());
 
-        // One lost request must not make a source look dead that has answered during the stop.
+        // If the source responded during the stop, one lost request must not make it look dead.
         let has_answered = |stop: &StopNote| stop.source_has_answered && !stop.is_abandoned;
         let attempts = if stops.values().any(has_answered) {
             LISTING_ATTEMPTS
@@ -218,7 +220,7 @@ impl ResultJob {
         None
     }
 
-    /// Adds the partitions without a copy that the source has had in its last listing.
+    /// Adds the partitions that were in the source's last known metadata, but were never mirrored.
     fn add_last_listed(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &mut Stopped) {
         let last_listed = self.context.source.leaders();
         let topics = last_listed.topics.iter();

@@ -1,5 +1,7 @@
-//! Runs the elections of many partitions together, and sets their replica order back. Must not
-//! write the state topic.
+//! Raises the leader epochs of destination partitions by forcing leader elections, for
+//! `stop --raise-epochs`. Each step reorders a partition's replicas and triggers a preferred leader
+//! election. Many partitions are handled in one batch, and the original leaders and replica orders
+//! are restored at the end. This file does not write to the state topic; `raise` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,17 +19,17 @@ use truemirror_takeover::{Election as ElectionType, TakeoverError};
 
 use super::survey::{PartitionEpochs, connect_to_controller, leadership, replica_calls};
 
-/// Entries of one request. A KRaft controller refuses a request that makes more than 10,000
-/// records.
+/// The maximum number of entries in a request. A KRaft controller rejects a request that produces
+/// more than 10,000 metadata records.
 const ENTRIES_PER_REQUEST: usize = 5_000;
 
-/// The time limit of one batch of elections, and of the requests that set the order back.
+/// The timeout for one batch of elections, and for the requests that restore the replica order.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The brokers should show the result of an election within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(3);
 
-/// The pause between two looks at the brokers.
+/// The pause between two metadata requests while waiting for an election.
 const POLL_PAUSE: Duration = Duration::from_millis(25);
 
 /// The pause after a batch of elections that failed.
@@ -46,13 +48,13 @@ pub(super) type Participants = BTreeMap<TopicPartition, Participant>;
 /// When the elections of a partition end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// It has the needed epoch, and its first leader again.
+    /// The partition has the required epoch, and its original leader again.
     NeededEpoch,
-    /// It has its first leader again, with any epoch.
+    /// The partition has its original leader again, with any epoch.
     FirstLeader,
 }
 
-/// The partitions that have elections together.
+/// A set of partitions whose elections run in shared batches.
 #[derive(Debug)]
 pub(super) struct Elections<'c> {
     pub(super) context: &'c MirrorContext,
@@ -92,7 +94,7 @@ impl Elections<'_> {
     }
 
     async fn next_batch(&self, goal: Goal) -> Result<ElectionBatch, Unavailable> {
-        // The records are read for each batch, because `start` ends the raise of its topic.
+        // The records are reread for each batch, because `start` cancels the raise for its topic.
         let MirrorContext { states, mirror, .. } = self.context;
         let (_, records) = states.records_here(mirror).await?;
 
@@ -111,8 +113,8 @@ impl Elections<'_> {
         Ok(batch)
     }
 
-    /// Puts each next leader first in its replica order, and has it elected. A partition whose
-    /// order the destination refuses gets no further election.
+    /// Moves each partition's next leader to the front of its replica order, and triggers an
+    /// election. If the destination rejects the new order, the partition gets no further elections.
     async fn run_batch(&mut self, mut batch: ElectionBatch) -> Result<(), TakeoverError> {
         let orders: Vec<_> = batch
             .iter()
@@ -149,7 +151,7 @@ impl Elections<'_> {
         }
     }
 
-    /// Gives partitions these replica orders. Returns the refusals.
+    /// Applies these replica orders. Returns the partitions that were rejected, with the reasons.
     async fn set_orders(
         &self,
         orders: &[(TopicPartition, Option<Vec<BrokerId>>)],
@@ -167,7 +169,7 @@ impl Elections<'_> {
         Ok(refusals)
     }
 
-    /// Reads the metadata. A lagging broker does not bring an earlier epoch back.
+    /// Refreshes the metadata. Ignores an older epoch from a broker whose metadata is stale.
     async fn refresh_leaders(&mut self) {
         let partitions = self.participants.keys();
         let mut topics: Vec<_> = partitions
@@ -193,21 +195,21 @@ impl Elections<'_> {
         }
     }
 
-    /// Sets the replica order back, whatever the metadata shows: a new order has no new epoch, so
-    /// old metadata looks like new. Returns the partitions that may still have another order, each
-    /// with the reason.
+    /// Restores the original replica order, regardless of what the metadata shows: reordering does
+    /// not bump the epoch, so stale metadata cannot be detected. Returns the partitions that may
+    /// still have a different order, each with the reason.
     pub(super) async fn restore_orders(
         &self,
     ) -> Result<BTreeMap<TopicPartition, String>, Unavailable> {
         let mut orders = Vec::new();
         for (partition, Participant { origin, epochs }) in &self.participants {
-            // If somebody has moved the partition to other brokers, the order is theirs.
+            // If someone has reassigned the partition to other brokers, their order is kept.
             if epochs.copy.has_brokers_of(origin) {
                 orders.push((partition.clone(), Some(origin.replicas.clone())));
             }
         }
 
-        // Only the coordinator may change replicas, and only the coordinator gets this response.
+        // Only the mirror's coordinator may change replicas. This call fails in any other process.
         let MirrorContext { states, mirror, .. } = self.context;
         states.records_here(mirror).await?;
 
@@ -221,9 +223,9 @@ impl Elections<'_> {
                 .collect()
         });
 
-        // After a clear response, only a partition whose order was seen to change needs another
-        // attempt. A destination that refuses the old order has usually refused the first change
-        // too.
+        // If the outcome is known, only a partition whose order was seen to change needs another
+        // attempt. A destination that rejects the original order has usually rejected the first
+        // change too.
         let shows_other_order = |participant: &Participant| {
             participant.epochs.copy.replicas != participant.origin.replicas
         };
@@ -289,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_entries_of_a_partition_stay_in_one_request_below_the_limit() {
+    fn all_entries_of_a_partition_share_one_request_within_the_size_limit() {
         let cases: [(&[i32], &[usize]); 4] = [
             (&[], &[]),
             (&[1, 3], &[4]),

@@ -1,5 +1,6 @@
-//! Forecasts a stop with `--raise-epochs`. Any process can do so for a whole mirror. Must not
-//! change anything.
+//! Predicts what `stop --raise-epochs` would do for each partition: how far its leader epoch must
+//! rise, what blocks that, and how many offsets a running consumer would reread if it moved to the
+//! destination now. It changes nothing, and any process can run it for a whole mirror.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use truemirror_wire::mirror_rpc::{EpochForecast, EpochForecastPartition};
 
 use super::survey::{Survey, TIMEOUT, survey};
 
-/// Stands for repeated offsets that could not be counted.
+/// Reported if the number of offsets that would be reread is unknown.
 const UNKNOWN_OFFSETS: i64 = -1;
 
 /// The forecast for the topics that still belong to the mirror.
@@ -60,8 +61,8 @@ async fn forecast_partitions(
     Ok(partitions.collect())
 }
 
-/// How far the destination would send a consumer back that has read the whole copy at the source.
-/// Leaves out unknown partitions.
+/// How many offsets the destination would rewind a consumer that has read all mirrored records on
+/// the source. Omits partitions for which this is unknown.
 async fn repeated_offsets(
     context: &MirrorContext,
     survey: &Survey,

@@ -1,6 +1,10 @@
-//! `stop --raise-epochs`: records the leader epochs of the source, and raises those of stopped
-//! topics above them. Must not choose an election: `domain::failover::epochs` does. Must not decide
-//! when a topic has its last records: `sync::topics` records that.
+//! Implements `stop --raise-epochs`. A running consumer remembers the source's leader epochs, and
+//! may skip or reprocess records on a destination whose epochs are lower. So one job records the
+//! source's epochs during mirroring, and another raises the destination's epochs above them,
+//! through leader elections, when a topic stops.
+//!
+//! `domain::failover::epochs` chooses the elections. `sync::topics` records when a topic has
+//! received its last records and is due for the raise.
 
 mod elections;
 mod forecast;
@@ -19,14 +23,14 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 pub use self::forecast::forecast;
 pub(crate) use self::survey::missing_right;
 
-/// The pause after a change of the state topic: topics that stop together then share their
+/// The pause after a change in the state topic, so that topics that stop together share their
 /// requests.
 const GATHERING_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pause before a retry, if the state topic was unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause between two attempts to set a replica order back.
+/// The pause between two attempts to restore a replica order.
 const RESTORE_PAUSE: Duration = Duration::from_secs(30);
 
 /// Runs until the mirror stops. Works while this process coordinates the mirror.
@@ -43,16 +47,16 @@ pub async fn run(context: MirrorContext) {
     tokio::join!(raising, recording);
 }
 
-/// What a topic waits for.
+/// The work that is pending for a topic.
 enum EpochWork {
     Raise,
     RestoreOrder,
 }
 
-/// Raises the epochs of stopped topics, and sets their replica orders back.
+/// Raises the epochs of stopped topics, and restores their replica orders.
 struct RaiseJob<'c> {
     context: &'c MirrorContext,
-    /// The earliest time of the next attempt to set replica orders back.
+    /// The earliest time for the next attempt to restore replica orders.
     next_restore: Instant,
 }
 

@@ -1,6 +1,7 @@
-//! Raises the epochs of stopped topics once: records the replica order, runs the elections,
-//! warns, and lets the stop go on. Must not keep a topic from its clients because of an error of
-//! the destination.
+//! One attempt to raise the leader epochs of stopped topics above those of the source, for
+//! `stop --raise-epochs`. It records each partition's *origin* (its leader and replica order), runs
+//! the elections, restores the origins, and lets the stop continue. An error on the destination
+//! only causes a warning, because it must not keep clients from using the topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use truemirror_sync::jobs::context::MirrorContext;
 use super::elections::{Elections, Goal, Participant, Participants};
 use super::survey::{PartitionEpochs, Survey, TopicRecords, survey};
 
-/// No election gives a partition back to its first leader later than this after the raise.
+/// How long after the raise elections may still run to restore the original leaders.
 const RETURN_LIMIT: Duration = Duration::from_secs(5);
 
 /// The pause after a survey that failed.
@@ -35,8 +36,8 @@ fn is_due(record: &TopicValue) -> bool {
     record.leader_epochs.raise == Raise::Due
 }
 
-/// Raises the epochs of the topics that are due, and sets back the partitions that an earlier
-/// attempt has left.
+/// Raises the epochs of the topics that are due, and restores the partitions that an earlier
+/// attempt left with a changed replica order.
 pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unavailable> {
     let MirrorContext { states, mirror, .. } = context;
     let (_, mut records) = states.records_here(mirror).await?;
@@ -86,7 +87,7 @@ async fn give_up(
     Ok(origins)
 }
 
-/// Runs the elections. Returns the partitions that are not set back.
+/// Runs the elections. Returns the partitions whose replica order could not be restored.
 async fn elect(
     context: &MirrorContext,
     records: &TopicRecords,
@@ -104,7 +105,7 @@ async fn elect(
 
     let mut unrestored = BTreeMap::new();
     if !elections.participants.is_empty() {
-        // The origins are recorded first, so that the next coordinator can set them back.
+        // The origins are recorded first, so that the next coordinator can restore them.
         let changes: Vec<_> = origins_by_topic(&elections.participants)
             .into_iter()
             .map(|(topic, origins)| (topic, EpochChange::Begin(origins)))
@@ -176,8 +177,8 @@ fn origin_for_elections(
     index: i32,
     epochs: &PartitionEpochs,
 ) -> Option<Origin> {
-    // An earlier attempt has recorded this origin. It is dropped if somebody has moved the
-    // partition since: an order that is set back would undo their reassignment.
+    // Reuse the origin from an earlier attempt, unless someone has reassigned the partition since.
+    // Restoring the old order would undo that reassignment.
     let origins = &record.leader_epochs.origins;
     if let Some(origin) = origins.iter().find(|origin| origin.partition == index)
         && !epochs.is_reassigning
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_gets_back_its_first_leader_unless_somebody_has_moved_it() {
+    fn restores_the_original_leader_unless_the_partition_was_reassigned() {
         let reassigning = PartitionEpochs {
             is_reassigning: true,
             ..barred(partition(3, &[2, 1]))
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_epoch_has_the_most_specific_reason() {
+    fn reports_the_most_specific_reason_for_an_epoch_that_is_still_too_low() {
         let late = "the elections took longer than 15s";
         let cases = [
             (partition(8, &[1, 2]), Some("error"), None),

@@ -1,5 +1,6 @@
-//! Records the leader epochs of the source, because a stop needs them when the source is dead. Must
-//! not send a request to the source.
+//! Records the source's leader epochs in the state topic, because `stop --raise-epochs` needs them
+//! even when the source is down. It sends no requests to the source, and only watches the metadata
+//! that other components fetch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,11 @@ use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic};
 use truemirror_sync::jobs::source_topics::is_same;
 
-/// The pause between two writes. The elections of a broker's restart then need few writes.
+/// The minimum pause between two writes, so that the elections during a broker restart cause only a
+/// few writes.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Follows the metadata of the source that the other parts request.
+/// The job that keeps the recorded epochs up to date with the source's metadata.
 pub(super) struct RecordJob<'c> {
     context: &'c MirrorContext,
     source_leaders: watch::Receiver<Arc<Leaders>>,
@@ -46,7 +48,7 @@ impl Periodic for RecordJob<'_> {
     }
 }
 
-/// The held topics whose records have other epochs than the source.
+/// The mirrored topics whose recorded epochs differ from the source's current ones.
 fn changed_epochs(context: &MirrorContext) -> Vec<(Arc<str>, EpochChange)> {
     if !context.states.coordinates(&context.mirror) {
         return Vec::new();

@@ -1,5 +1,6 @@
-//! Finds the epoch that each partition has, the epoch that it needs, and the obstacles. Must not
-//! change anything.
+//! Gathers the facts for `stop --raise-epochs`. A *survey* lists, for each mirrored partition, its
+//! leader epoch on the destination, the epoch it needs to be above the source's, and anything that
+//! blocks the elections that would raise it. This file only reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +20,13 @@ use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::source_topics::is_same;
 use truemirror_takeover::Replicas;
 
-/// The time limit of a response of the destination, and of a whole survey.
+/// The timeout for a response from the destination, and for a whole survey.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A failover waits so long for the current epochs of the source. Then the recorded ones count.
+/// How long a failover waits for the source's current epochs before it uses the recorded ones.
 const SOURCE_WAIT: Duration = Duration::from_secs(1);
 
-/// The records of topics, by name.
+/// The state records of topics, by topic name.
 pub(super) type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
 
 pub(super) type Survey = BTreeMap<TopicPartition, PartitionEpochs>;
@@ -37,7 +38,7 @@ pub(super) struct PartitionEpochs {
     pub(super) copy: Leadership,
     /// The highest known epoch of the source.
     pub(super) source_epoch: LeaderEpoch,
-    /// The source's leader and its epoch, if the source has just shown them.
+    /// The source's leader and its epoch, if the source has just reported them.
     pub(super) source_leader: Option<(BrokerId, LeaderEpoch)>,
     /// The lowest epoch of the copy with which running consumers skip no record.
     pub(super) needed: LeaderEpoch,
@@ -51,7 +52,8 @@ impl PartitionEpochs {
         self.copy.steps_to(self.needed)
     }
 
-    /// Why the partition cannot get the needed epoch. A partition that has it has no obstacle.
+    /// What keeps the partition from reaching the required epoch. `None` if it already has that
+    /// epoch.
     pub(super) fn obstacle(&self) -> Option<String> {
         if self.missing_steps() == 0 {
             return None;
@@ -62,8 +64,9 @@ impl PartitionEpochs {
         }
     }
 
-    /// `source` is what the source has just shown. `earlier_epochs` are its epochs from other
-    /// times. Any of them can be the latest, because a broker's metadata can lag.
+    /// `source` is the metadata that the source has just returned. `earlier_epochs` are the source
+    /// epochs seen before. Any of them can be the highest, because a broker's metadata can be
+    /// stale.
     pub(super) fn new(
         copy: Leadership,
         source: Option<&PartitionMetadata>,
@@ -94,14 +97,14 @@ pub(super) fn leadership(partition: &PartitionMetadata) -> Leadership {
     }
 }
 
-/// The connection to the destination's controller. With ZooKeeper no other broker takes a
+/// Connects to the destination's controller. With ZooKeeper, no other broker accepts a
 /// reassignment.
 pub(super) async fn connect_to_controller(context: &MirrorContext) -> Result<Connection, String> {
     let connection = context.destination.controller_for(Lane::Control).await;
     connection.map_err(|error| chain(&error).to_string())
 }
 
-/// The calls about replicas, over the connection to the `controller`.
+/// A client for reassignments and elections that uses the connection to the `controller`.
 pub(super) fn replica_calls(context: &MirrorContext, controller: Connection) -> Replicas<'_> {
     Replicas {
         cluster: &context.destination,
@@ -110,7 +113,8 @@ pub(super) fn replica_calls(context: &MirrorContext, controller: Connection) -> 
     }
 }
 
-/// The missing right for elections with its remedy, if the destination says that it is missing.
+/// If the destination reports that the permission for elections is missing, a message that names it
+/// and says how to grant it.
 pub(crate) async fn missing_right(context: &MirrorContext) -> Option<String> {
     let controller = connect_to_controller(context).await.ok()?;
     missing_right_at(context, &controller).await
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_needs_an_epoch_above_the_source_and_four_more_if_the_source_is_silent() {
+    fn required_epoch_exceeds_the_source_by_one_or_by_five_if_it_is_unreachable() {
         let cases: [(_, &[i32], _); 5] = [
             (Some(partition(Some(1), 7, 2)), &[3], 8),
             (Some(partition(Some(1), 2, 2)), &[3, 9], 10),
@@ -251,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_partition_with_a_low_epoch_has_an_obstacle() {
+    fn only_a_partition_with_a_low_epoch_has_a_blocker() {
         let one_replica = Obstacle::OneReplica.to_string();
         // The source has epoch 7. The copy has this epoch, these replicas and this barrier.
         let cases = [

@@ -1,5 +1,6 @@
-//! Finds the consumer groups that would read records again after a failover. Must not copy a
-//! commit.
+//! Finds the consumer groups that would reprocess records after a failover, because their committed
+//! offsets on the destination lag behind those on the source. It compares the offsets, and never
+//! commits any.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use truemirror_kafka::consumer_groups::offsets::{
 };
 use truemirror_sync::jobs::context::MirrorContext;
 
-/// Reads the commits of the selected groups at both clusters, and compares them. `copies` has the
-/// start and the end of each copied log.
+/// Reads the committed offsets of the selected groups on both clusters, and compares them. `copies`
+/// has the start and end offset of each destination log.
 pub(super) async fn read_repeats(
     context: &MirrorContext,
     filter: &NameFilter,
@@ -85,7 +86,7 @@ async fn read_same_groups(
     Ok(offsets)
 }
 
-/// The groups that would repeat records or lack an offset, sorted by name.
+/// The groups that would reprocess records or have no offset for a partition, sorted by name.
 fn repeats(
     at_source: BrokerGroups,
     at_destination: &BTreeMap<Arc<str>, GroupOffsets>,
@@ -117,8 +118,8 @@ fn repeats(
     Ok(repeats)
 }
 
-/// The records that one group would read again, and its partitions without a commit at the
-/// destination. Counts only the partitions that have a copy.
+/// Counts the records that one group would reprocess, and its partitions without a committed offset
+/// on the destination. Only mirrored partitions count.
 fn repeat_of(
     group: Arc<str>,
     commits: BySide<&BTreeMap<TopicPartition, Committed>>,
@@ -173,8 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn a_group_repeats_what_it_has_committed_since_the_last_copy_of_its_offsets() {
-        // The commits at both sides and the end of the copy; then records and missing offsets.
+    fn a_group_reprocesses_the_records_committed_since_the_last_offset_sync() {
+        // The committed offsets on both clusters and the destination's end offset. Then the
+        // expected numbers of reprocessed records and missing offsets.
         let cases = [
             ("an older commit", 80, Some(50), Some(100), Some((30, 0))),
             (
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_commits_make_the_figure_unknown() {
+    fn unreadable_committed_offsets_make_the_forecast_unknown() {
         let denied = || Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         let cases = [
             (denied(), Some(commit(Some(1))), "on the active cluster"),
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_group_that_the_destination_cannot_have_is_left_out() {
+    fn skips_share_groups_if_the_destination_does_not_support_them() {
         let at_source = BrokerGroups {
             shares: vec!["billing".into()],
             ..billing(commit(Some(1)))

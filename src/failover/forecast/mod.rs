@@ -1,5 +1,6 @@
-//! Forecasts the losses of a failover if the source died now. Any process can do so for a whole
-//! mirror. Must not change anything, nor count the missing records: `readiness::loss` does.
+//! Forecasts what a failover would cost if the source failed now: the records that have not been
+//! mirrored yet, and those that consumer groups would reprocess. It changes nothing, and any
+//! process can run it for a whole mirror. `readiness::loss` counts the missing records.
 
 mod groups;
 mod scope;
@@ -24,17 +25,17 @@ use truemirror_sync::jobs::context::MirrorContext;
 use self::scope::{Partitions, covered_partitions};
 use crate::listing::Lister;
 
-/// The time limit of each response. The caller waits for the forecast.
+/// The timeout for each response. The caller waits for the forecast.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time limit for counting the records of all partitions.
+/// The timeout for counting the records of all partitions.
 const COUNTING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes forecasts for one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Forecaster {
     lister: Lister,
-    /// The groups that are copied; `None` if groups are not copied.
+    /// The groups whose offsets are synced; `None` if offset sync is off.
     groups: Option<NameFilter>,
     long_poll: Duration,
 }
@@ -55,7 +56,7 @@ impl Forecaster {
         StopTime::of(self.partitions(BTreeMap::new()).len(), self.long_poll)
     }
 
-    /// Reads both clusters. Takes less than 30 s, also if a cluster is silent.
+    /// Reads both clusters. Takes less than 30 s, even if a cluster is unreachable.
     #[truemirror_host::boxed]
     pub async fn forecast(&self) -> Forecast {
         let context = &self.lister.context;
@@ -85,8 +86,8 @@ impl Forecaster {
             self.repeats(&copies)
         );
 
-        // A command counts each described partition without a figure as unknown, but no process
-        // describes a new partition.
+        // Commands treat a partition as unknown if a process reports its state but there is no
+        // count for it. No process reports a new partition, so it is marked as unknown here.
         for (partition, state) in states {
             if state == PartitionState::Unknown {
                 let unknown = Uncopied {
@@ -173,8 +174,8 @@ pub(crate) async fn count_missing(
     originals: &Originals,
     reading_timeout: Duration,
 ) -> BTreeMap<TopicPartition, Uncopied> {
-    // A count compares the records themselves, so it needs neither the turns of the way back nor
-    // the observations of the owners.
+    // Counting compares the records themselves, so it needs neither the failback history nor the
+    // observations of the partition owners.
     let meter = LossMeter {
         mirror: &context.mirror,
         states: context.states.model(),

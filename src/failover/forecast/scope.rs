@@ -1,4 +1,5 @@
-//! Decides which partitions a forecast covers. Must not send a request.
+//! Decides which partitions a failover forecast covers: all that a failover would still affect,
+//! including new ones that are not mirrored yet. It sends no requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_forecast_covers_new_partitions_and_leaves_out_complete_stops() {
+    fn forecast_includes_new_partitions_and_excludes_fully_stopped_ones() {
         use PartitionState::{Failed, Mirroring, Paused, Stopped, Stopping, Unknown};
 
         let copied = Some(DesiredState::Mirroring);

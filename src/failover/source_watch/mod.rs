@@ -1,6 +1,8 @@
-//! Watches the source of stopped topics, in the process that coordinates the mirror, and records the
-//! writes of forgotten producers. Must not decide: `domain::failover::forgotten_producers` does. A
-//! stop never waits for this job.
+//! Detects *late writes*: records that a forgotten producer still writes to the source after its
+//! topic was switched or failed over. The mirror's coordinator polls the source's end offsets,
+//! samples any new records to identify their producers, and stores the result in the state topic as
+//! the topic's *watch*. `domain::failover::forgotten_producers` plans these reads and interprets
+//! them. A stop never waits for this job.
 
 mod reads;
 
@@ -35,7 +37,7 @@ use self::reads::{read_ends, read_sample};
 /// The least time between two rounds.
 const SPACING: Duration = Duration::from_millis(200);
 
-/// The reads of one round end after this time. The next round begins with the rest.
+/// The timeout for the reads of one round. The next round starts with the partitions that are left.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The logs that are read at the same time.
@@ -44,8 +46,8 @@ const READ_AT_ONCE: usize = 8;
 /// The most characters of a `transactional.id` that are recorded.
 const NAME_CHARS: usize = 200;
 
-/// Runs until the mirror stops. Topics that the mirror does not select are not watched: their stop
-/// was no failover.
+/// Runs until the mirror stops. Topics that the mirror does not select are not watched, because
+/// they were not stopped by a failover.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
     let job = WatchJob {
@@ -67,7 +69,7 @@ struct WatchJob {
     next_full_round: Instant,
     selector: TopicSelector,
     upstream: Upstream,
-    /// Since when this process runs each watch.
+    /// When this process started watching each topic.
     watched_since: BTreeMap<Arc<str>, Instant>,
     /// The topics that the source did not have when it was last asked.
     missing: BTreeSet<Arc<str>>,
@@ -80,8 +82,8 @@ struct WatchedTopic {
     /// The record of the topic, with the watch as it was before this round.
     record: TopicValue,
     watch: SourceWatch,
-    /// The records that the source had before the watch began, and that the stop could not report
-    /// because the source was silent. Counts only those that this round has found.
+    /// The number of records that were on the source before the watch began, but that the stop
+    /// could not report because the source was unreachable. Counts only those found in this round.
     old_tail: i64,
 }
 
@@ -124,8 +126,9 @@ impl WatchJob {
         records
     }
 
-    /// A migration takes weeks, and no reverse mirror would notice a late record. So the watch after
-    /// such a switch begins at its offset, and does not end after a day.
+    /// True for a topic that was switched without a reverse mirror. Such a migration takes weeks,
+    /// and no reverse mirror would notice a late record. So its watch starts at the offset of the
+    /// switch, and does not end after a day.
     fn is_migrated(&self, topic: &Arc<str>) -> bool {
         let MirrorContext { mirror, states, .. } = &self.context;
         states.pairing(mirror).is_none() && states.model().is_switched(mirror, topic)
@@ -175,8 +178,8 @@ impl WatchJob {
         let source = &self.context.source;
         let ends = read_ends(source, &metadata, self.context.request_timeout).await;
 
-        // A way back records its stop before clients can write. So a state topic that is read after
-        // the ends explains all records of clients below these ends.
+        // A failback records its stop before clients can write. So reading the state topic after
+        // the end offsets accounts for all legitimate client records below them.
         if has_news(topics, &ends) {
             self.upstream.catch_up(source).await;
         }
@@ -186,7 +189,8 @@ impl WatchJob {
         self.name_producers(topics, unnamed_producers).await;
     }
 
-    /// Reads the logs until the time is over. Returns the producers whose name is not known yet.
+    /// Reads the logs until the timeout. Returns the producers whose transactional ID is not known
+    /// yet.
     async fn take_looks(
         &mut self,
         topics: &mut WatchedTopics,
@@ -209,9 +213,9 @@ impl WatchJob {
         let deadline = Instant::now() + READ_TIMEOUT;
         let mut unnamed_producers = BTreeSet::new();
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
-            // Reads end in any order, and each result removes the first entry, whichever log it is
-            // about. So the queue moves past a log that never responds, and the next round begins
-            // behind it.
+            // Reads finish in any order, and each result removes the first entry, whichever log it
+            // belongs to. So the queue moves past a log that never responds, and the next round
+            // starts after it.
             unread.pop_front();
 
             let sample = match sample {
@@ -246,7 +250,8 @@ impl WatchJob {
         unnamed_producers.into_iter().collect()
     }
 
-    /// Requests the watched topics of a source that responds, and notes their ids and partitions.
+    /// Fetches the metadata of the watched topics if the source is reachable, and notes their IDs
+    /// and partitions.
     async fn list_source(&mut self, topics: &mut WatchedTopics) -> Option<Arc<Metadata>> {
         let running = topics.iter().filter(|(_, topic)| !topic.watch.is_over);
         let names: Vec<_> = running.map(|(name, _)| Arc::clone(name)).collect();
@@ -267,8 +272,8 @@ impl WatchJob {
         Some(metadata)
     }
 
-    /// The looks at all logs with a known end. Ends the watches of topics whose producers belong at
-    /// the source again.
+    /// Plans the reads for all logs with a known end offset. Ends the watch of a topic that has
+    /// moved back to the source, where producers may now write again.
     fn plan_looks(
         &self,
         topics: &mut WatchedTopics,
@@ -305,7 +310,8 @@ impl WatchJob {
                 let Some(end) = ends.get(&key.partition) else {
                     continue;
                 };
-                // The stop has reported the records that it left at a living source.
+                // If the source was reachable, the stop has already reported the records it left
+                // there.
                 let tail_start = record.source_watch.as_ref().map(|_| {
                     let copy = model
                         .history(&key)
@@ -345,8 +351,8 @@ impl WatchJob {
         }
     }
 
-    /// Writes the watches that have changed, and then logs their news. After a failure the next
-    /// round finds the same again.
+    /// Writes the watches that have changed, and then logs the changes. If the write fails, the
+    /// next round finds the same changes again.
     async fn record(&self, mut topics: WatchedTopics) {
         let MirrorContext { mirror, states, .. } = &self.context;
         let mut changed = Vec::new();
@@ -403,7 +409,7 @@ fn note_listing(
     }
 }
 
-/// True if a log ends elsewhere than its watch knows.
+/// True if any end offset differs from the one recorded in its watch.
 fn has_news(topics: &WatchedTopics, ends: &BTreeMap<TopicPartition, i64>) -> bool {
     let watched_end = |partition: &TopicPartition| {
         let partitions = &topics.get(&partition.topic)?.watch.partitions;
@@ -422,10 +428,11 @@ fn is_stopped(context: &MirrorContext, topic: &Arc<str>) -> bool {
     states.peek().is_some() && states.all(|value| value.state == PartitionState::Stopped)
 }
 
-/// A change of the alarm about late writes that is worth a line in the log.
+/// A change in the late-writes alarm that is worth logging.
 #[derive(Debug, PartialEq, Eq)]
 enum AlarmChange {
-    /// The first late records, or another number of producers. More records alone are no change.
+    /// The first late records, or a different number of producers. More records alone do not count
+    /// as a change.
     Raised(LateWrites),
     EndedWithWatch,
     RecordsGone,
@@ -517,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_names_new_producers_but_not_each_new_record() {
+    fn logs_new_late_producers_but_not_every_new_record() {
         let raised = |watch: SourceWatch| watch.late_writes().map(AlarmChange::Raised);
         let cases = [
             (watch(0, 0), watch(0, 0), None),
@@ -538,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn every_end_that_the_watch_does_not_know_is_news() {
+    fn detects_any_end_offset_that_differs_from_the_recorded_one() {
         let topics = WatchedTopics::from([("orders".into(), topic(watch(0, 0), watch(0, 0)))]);
         let cases = [(0, 10, false), (0, 11, true), (0, 9, true), (1, 0, true)];
         for (index, end, expected) in cases {
@@ -548,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_deleted_after_two_responses_without_a_listing_between_them() {
+    fn a_topic_counts_as_deleted_after_two_consecutive_unknown_topic_errors() {
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         let cases = [

@@ -1,5 +1,7 @@
-//! The requests of the watch to the source. Must not judge the responses, nor report a silent
-//! broker: after a failover that is normal.
+//! The requests with which the source is checked for late writes after a switch or failover: they
+//! read its end offsets, and a sample of any new batches to identify their producers. The caller
+//! interprets the results. An unreachable broker is not reported, because that is normal after a
+//! failover.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +19,8 @@ use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 use truemirror_kafka::records::tail::tail;
 
-/// So many bytes are read at the start of a range. Of a longer range only the tail follows.
+/// How many bytes are read from the start of a range. If the range is longer, only its tail is read
+/// in addition.
 const HEAD_BYTES: usize = 64 * 1024;
 
 /// The watch reads uncommitted records too, because an open transaction shows its producer.
@@ -26,7 +29,7 @@ const ISOLATION: IsolationLevel = IsolationLevel::ReadUncommitted;
 /// The first batches of a range.
 struct Head {
     batches: Vec<Written>,
-    /// The offset behind the batches.
+    /// The offset after the last batch.
     end: i64,
 }
 
@@ -66,11 +69,12 @@ pub(super) async fn read_ends(
     ends
 }
 
-/// Makes the reads of a look. A log that has not grown and has no alarm needs no request.
+/// Performs the reads planned in `look`. A log that has not grown and has no alarm needs no
+/// request.
 pub(super) async fn read_sample(log: &Log, look: &Look) -> Result<Sample, ReadError> {
     let mut sample = Sample::default();
 
-    // If the way back has copied the last record, the new offsets need no further read.
+    // If the reverse mirror wrote the last record, the new offsets need not be read.
     if look.expects_copies && !look.range.is_empty() {
         let end = look.range.end;
         let last = read_head(log, end.saturating_sub(1)..end, 1).await?.batches;

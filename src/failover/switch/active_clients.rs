@@ -1,5 +1,6 @@
-//! Describes the producers and groups that are active in the topics of a switch, for its dry run.
-//! Must not refuse a switch.
+//! Lists the producers and consumer groups that are still using the topics of a switch, so that the
+//! dry run can show the operator which clients have to move. This is for information only, and
+//! never blocks the switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +23,14 @@ use truemirror_wire::api::producers::ProducerState;
 use super::context::Switcher;
 use super::ends::read_offsets;
 
-/// Producers without an id show only in the ends, which are watched for this time.
+/// Producers without a producer ID show up only as growing end offsets, which are watched for this
+/// long.
 const WATCH_TIME: Duration = Duration::from_secs(1);
 
 /// A producer counts as active for this long after the timestamp of its last record.
 const RECENT_MS: i64 = 60_000;
 
-/// What one producer has lately done in the topics of a switch.
+/// What one producer has recently done in the topics of a switch.
 #[derive(Default)]
 struct ProducerActivity {
     topics: BTreeSet<Arc<str>>,
@@ -113,7 +115,7 @@ impl Switcher {
         Ok(lines)
     }
 
-    /// Kafka does not say who a producer is, but its ACLs name the candidates.
+    /// Kafka does not reveal a producer's principal, but the ACLs show who is allowed to write.
     async fn allowed_writers(&self, topics: &[Arc<str>]) -> Option<String> {
         let context = self.context();
         let denials = Denials {
@@ -229,7 +231,7 @@ mod tests {
     const NO_TRANSACTION: i64 = -1;
 
     #[test]
-    fn a_topic_gets_records_if_any_of_its_ends_has_changed() {
+    fn a_topic_is_being_written_to_if_any_end_offset_changes() {
         let partitions = [("orders", 0), ("orders", 1), ("payments", 0)];
         let partitions = partitions.map(|(topic, index)| TopicPartition::new(topic, index));
         let ends = |offsets: [i64; 3]| partitions.iter().cloned().zip(offsets).collect();

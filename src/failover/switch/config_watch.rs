@@ -1,5 +1,7 @@
-//! Repeats a switch's validation of the final configs while the topics are mirrored, so that
-//! `status` knows its result in advance. Must not change a config.
+//! While a topic is mirrored, some of its configs are overridden on the destination. A switch
+//! restores them (the *final configs*), and is aborted if the destination would not accept that.
+//! This job repeats the validation in the background, so that `status` can report the problem
+//! before anyone tries to switch. It changes no configs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +19,14 @@ use super::context::Switcher;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// The pause while a topic is blocked, so that the finding ends soon after its cause.
+/// The pause while a topic is blocked, so that `status` recovers soon after the cause is fixed.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Each round validates so many topics again, in turn, because a permission or a policy can change.
+/// How many topics each round revalidates, oldest result first, because permissions and policies
+/// can change.
 const REPEATED_TOPICS: usize = 20;
 
-/// The most topics of one round.
+/// The maximum number of topics in one round.
 const TOPICS_AT_ONCE: usize = 500;
 
 impl Switcher {
@@ -139,7 +142,8 @@ impl ConfigWatch<'_> {
                 Ok(blockers) => blockers
                     .get(&topic)
                     .map(|reason| difference(reason.clone()).with_known_cause()),
-                // The election of a controller passes, so this is reported only if it lasts.
+                // A controller election causes this error briefly, so it is reported only if it
+                // persists.
                 Err(error) => Some(difference(format!(
                     "{} does not validate config changes ({}); check that its controller is \
                      available",

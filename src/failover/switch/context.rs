@@ -1,5 +1,6 @@
-//! The parts of a mirror that a switch needs, and its requests about transactions and commits.
-//! Must not decide the next step.
+//! Defines `Switcher`, which holds the components that a planned switch needs, and its steps that
+//! deal with open transactions and consumer offsets. A step that cannot complete returns an `Event`
+//! that says whether to wait or to abort. `domain::failover::switch` chooses the next step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use truemirror_sync::jobs::context::MirrorContext;
 use crate::listing::Lister;
 use crate::write_fence::WriteFence;
 
-/// The time limit of a repeated switch. It is below that of a forwarded call.
+/// The timeout for repeating a completed switch. It is shorter than the timeout for a call that
+/// another process forwards.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Switches the topics of one mirror. Cheap to clone.
@@ -50,9 +52,10 @@ impl Switcher {
 
     /// Waits for the transactions that have added a partition of these sorted topics.
     ///
-    /// A transaction can have added a partition without a record in it, for example if the write
-    /// fence has refused its write. The last stable offset does not show such a transaction. Its
-    /// marker would take the offset behind the stop, which the way back needs for a copied record.
+    /// A transaction can add a partition without writing a record to it, for example if the write
+    /// fence denied the write. The last stable offset does not reveal such a transaction. Its
+    /// marker would occupy the first offset after the stop, which the reverse mirror needs for a
+    /// mirrored record.
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
         let markers = open_transactions(&context.source, context.request_timeout).await;
@@ -105,8 +108,8 @@ impl Switcher {
         }
     }
 
-    /// Copies the offsets that the groups of the selected topics have in topics that moved earlier.
-    /// Returns the warnings about groups that are left out.
+    /// For the groups of the selected topics, syncs their offsets in topics that were switched
+    /// earlier. Returns warnings about the groups that were skipped.
     pub(super) async fn carry_late_offsets(
         &self,
         options: &SwitchOptions,
@@ -141,8 +144,9 @@ impl Switcher {
         .await
     }
 
-    /// The only work of a switch whose topics have moved already. Returns its warnings: a repeated
-    /// command must succeed even if the source is gone.
+    /// Handles a switch whose topics have already moved, for which only consumer offsets may still
+    /// need syncing. Failures become warnings, because a repeated command must succeed even if the
+    /// source is gone.
     pub async fn repeat(&self, options: &SwitchOptions) -> Vec<String> {
         let cause = match timeout(REPEAT_TIMEOUT, self.carry_late_offsets(options)).await {
             Ok(Ok(warnings)) => return warnings,
@@ -162,7 +166,7 @@ impl Switcher {
     }
 }
 
-/// The effect on a switch if consumer offsets cannot be copied.
+/// Converts a failed offset sync into the event that makes the switch wait or abort.
 pub(super) fn event_of(error: RoundError) -> Event {
     match error {
         RoundError::Unreached(what) => {

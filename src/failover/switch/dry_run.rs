@@ -1,5 +1,6 @@
-//! The dry run of a switch: its first step, the check, and a list of the active clients. Must not
-//! record a switch, fence or stop a topic.
+//! The dry run of a planned switch. It runs only the first step, which checks whether the switch
+//! could succeed, and lists the clients that are still active. It does not record a switch, set a
+//! write fence or stop a topic.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -13,14 +14,15 @@ use truemirror_wire::switch_record::SwitchResult;
 use super::context::Switcher;
 use super::ends::read_ends;
 
-/// The time limit of a dry run. It is below that of a forwarded call.
+/// The timeout for a dry run. It is shorter than the timeout for a call that another process
+/// forwards.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The pause between two readings of the ends.
+/// The pause between two reads of the end offsets.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 impl Switcher {
-    /// Fills in the obstacle and the active clients.
+    /// Adds the blocker, if any, and the active clients to `result`.
     #[truemirror_host::boxed]
     pub async fn dry_run(&self, options: SwitchOptions, mut result: SwitchResult) -> SwitchResult {
         let options = SwitchOptions {
@@ -52,8 +54,8 @@ impl Switcher {
         result
     }
 
-    /// Does the tasks of the check, and returns the task that would follow it. New partitions are
-    /// no obstacle: a switch copies them first.
+    /// Runs the tasks of the check step, and returns the task that would come next. New partitions
+    /// are not a blocker, because a switch mirrors them first.
     async fn run_check(
         &self,
         topics: &[Arc<str>],
@@ -88,11 +90,11 @@ impl Switcher {
     }
 }
 
-/// Why a switch would be refused. `next_task` is `None` if the check has not ended in time.
+/// Why a switch would be rejected. `next_task` is `None` if the check timed out.
 fn obstacle_of(next_task: Option<Task>, progress: &mut Progress) -> Option<String> {
     let (task, remedy) = match next_task {
         Some(task) => (task, ""),
-        // The commits of thousands of busy groups can take longer than a dry run may.
+        // Syncing the offsets of thousands of busy groups can exceed the dry run's timeout.
         None => (
             progress.timed_out(),
             "; switch --yes repeats this check within its --timeout",
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_check_that_gives_up_is_an_obstacle() {
+    fn reports_a_blocker_only_if_the_check_would_abort_the_switch() {
         let cases = [
             (Task::Read, None),
             (Task::Fence, None),
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_runs_out_of_time_points_to_the_real_switch() {
+    fn a_timed_out_check_says_that_the_real_switch_repeats_it() {
         let obstacle = obstacle_of(None, &mut at_check()).unwrap();
         assert!(obstacle.ends_with("; switch --yes repeats this check within its --timeout"));
     }

@@ -1,4 +1,5 @@
-//! Reads the ends of a switch's logs at both clusters. Must not judge the ends.
+//! Reads the end offsets of a switch's partitions on both clusters. `domain::failover::switch` uses
+//! them to decide whether the destination has caught up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, Log
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_sync::jobs::context::MirrorContext;
 
-/// Reads one offset of every partition, with one request for each leader. A former leader refuses
-/// the request, so no offset is stale.
+/// Reads one offset for every partition, with one request per leader. A former leader rejects the
+/// request, so no offset is stale.
 pub(super) async fn read_offsets(
     cluster: &Cluster,
     partitions: &[TopicPartition],
@@ -40,7 +41,7 @@ pub(super) async fn read_offsets(
     Ok(offsets)
 }
 
-/// Runs requests to the source, within the time after which a stop takes a source for dead.
+/// Runs requests to the source, with the same timeout after which a stop considers the source dead.
 pub(super) async fn ask_source<T>(
     source: &Cluster,
     requests: impl Future<Output = Result<T, String>>,
@@ -61,7 +62,8 @@ pub(super) async fn read_ends(
 ) -> Result<Logs, Event> {
     let read = |cluster, kind| read_offsets(cluster, partitions, kind, context.request_timeout);
 
-    // The log end is read after the last stable offset. If both are equal, no record was undecided.
+    // The log end offset is read after the last stable offset. If they are equal, no transaction
+    // was open.
     let at_source = ask_source(&context.source, async {
         let stable_offsets = read(&context.source, LastStable).await?;
         let log_ends = read(&context.source, LogEnd).await?;

@@ -1,5 +1,7 @@
-//! Tries the last step of a switch first: sends its final config changes with `validate_only`. Must
-//! not change a config.
+//! While a topic is mirrored, some of its configs are overridden on the destination, and the last
+//! step of a switch restores them. This file sends those final changes in advance with
+//! `validate_only`, so that a switch that would fail there is aborted before it stops any topic. It
+//! changes no configs.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -17,7 +19,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Switcher;
 
-/// The time limit of a validation with all of its retries, for each thousand topics.
+/// The timeout for a validation including its retries, per thousand topics.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -41,7 +43,8 @@ impl Switcher {
             }
         };
 
-        // This limit ends before that of the switch, so that the operator learns the cause.
+        // This timeout expires before that of the switch, so that the operator sees the actual
+        // cause.
         let thousands = u32::try_from(topics.len() / 1_000 + 1).unwrap_or(u32::MAX);
         let limit = TIME_LIMIT
             .saturating_mul(thousands)
@@ -58,7 +61,7 @@ impl Switcher {
         blocker.map_or(Ok(()), |reason| Err(Event::Obstacle(reason)))
     }
 
-    /// By topic: why its switch would be aborted. An error is worth another attempt.
+    /// For each blocked topic, why its switch would be aborted. Errors are retriable.
     pub(super) async fn find_config_blockers(
         &self,
         topics: &[Arc<str>],

@@ -1,11 +1,14 @@
-//! Decides what a failed last round of a sync job means for a switch. Must not run a round.
+//! Before a switch stops its topics, the jobs that sync ACLs, quotas and group configs each run one
+//! last time. This file decides what a failure of that run means: the switch waits after a
+//! retriable error, and continues with a warning after any other.
 
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::status::JobName;
 use truemirror_sync::jobs::RoundError;
 
-/// Returns the event of the first retriable failure. Each earlier failure is added to `warnings`.
-/// Whether missing ACLs block the switch depends on the applications: its last look decides that.
+/// Returns the event for the first retriable failure. Each earlier failure is added to `warnings`.
+/// Whether missing ACLs block the switch depends on the applications, and is decided by the final
+/// check before the stop.
 pub(super) fn check_failures(
     failures: impl IntoIterator<Item = (JobName, RoundError)>,
     warnings: &mut Vec<String>,

@@ -1,5 +1,6 @@
-//! Finds the records that the source has got after the stop of a switch. A producer that is not
-//! fenced can write at any time. Must not hold up the switch: the result is only a warning.
+//! At the end of a switch, checks whether the source received records after mirroring stopped.
+//! Without a write fence, a producer can write at any time, and its records are then missing on the
+//! destination. The result is only a warning, and never holds up the switch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use super::ends::read_offsets;
 /// The logs that are read at the same time.
 const READ_AT_ONCE: usize = 8;
 
-/// The offsets that partitions of the source have got since the stop.
+/// The offsets that were appended to each source partition since the stop.
 type NewOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
 /// The warning about late records, if the source has any.
@@ -65,7 +66,7 @@ pub(super) async fn late_records_warning(
     )))
 }
 
-/// The offsets behind the stop. A negative `stopped_at` is unknown.
+/// The offsets after the stop. A negative `stopped_at` means that the stop offset is unknown.
 fn offsets_since(stopped_at: i64, source_end: i64) -> Option<Range<i64>> {
     let has_grown = (0..source_end).contains(&stopped_at);
     has_grown.then_some(stopped_at..source_end)
@@ -98,7 +99,8 @@ async fn written_by_clients(
         let topic_id = record.unwrap_or_default().source_topic_id;
 
         reads.push(async move {
-            // A copy is never ahead of its original, so such a log has a record of a client.
+            // A mirrored log is never ahead of its original, so a client must have written to this
+            // one.
             if source_is_ahead {
                 return Ok(Some((partition, offsets.start)));
             }
@@ -123,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_source_that_ends_behind_a_known_stop_has_late_offsets() {
+    fn late_offsets_exist_only_if_the_source_ends_after_a_known_stop_offset() {
         let cases = [
             ("one more record", 10, 11, Some(10..11)),
             ("the first records of an empty log", 0, 3, Some(0..3)),

@@ -1,5 +1,6 @@
-//! Names the records that applications can miss after a switch although both logs are equal. Must
-//! not refuse a switch.
+//! Warns about records that applications may miss after a switch even though the destination has
+//! caught up: gaps or missed deletions recorded during mirroring, and groups whose offsets are not
+//! synced. These warnings never block the switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use truemirror_kafka::consumer_groups::listing::read_all_groups;
 
 use super::context::Switcher;
 
-/// By group: the partitions in which it has a commit.
+/// For each group, the partitions in which it has a committed offset.
 type Commits = BTreeMap<Arc<str>, BTreeSet<TopicPartition>>;
 
 impl Switcher {
@@ -55,8 +56,8 @@ impl Switcher {
         })
     }
 
-    /// The groups that the mirror does not copy, and that have a commit in a partition only at the
-    /// source.
+    /// The groups that are excluded from offset sync, and that have a committed offset for some
+    /// partition only on the source.
     async fn uncopied_groups(&self, topics: &[Arc<str>]) -> Result<Vec<String>, String> {
         let context = self.context();
         let is_left_out = |group: &str| self.groups.is_none() || !self.group_filter.matches(group);
@@ -100,7 +101,7 @@ impl Switcher {
     }
 }
 
-/// The groups that have a commit in some partition at the source, and none in it at the
+/// The groups that have a committed offset for some partition on the source, but not on the
 /// destination.
 fn groups_lacking_commits(commits: &BySide<Commits>) -> Vec<String> {
     let mut groups = Vec::new();
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_named_if_the_destination_lacks_one_of_its_partitions() {
+    fn reports_a_group_that_is_missing_an_offset_on_the_destination() {
         let cases: [(&[i32], &[i32], &[&str]); 6] = [
             (&[0, 1], &[], &["billing"]),
             (&[0, 1], &[0], &["billing"]),

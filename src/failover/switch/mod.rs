@@ -1,5 +1,7 @@
-//! Runs the switch of a mirror in the process that coordinates the mirror, from its record in the
-//! state topic. Must not begin a switch: the listener does.
+//! The job that runs a switch: a planned move of topics to the destination, without data loss. The
+//! `switch` command only writes a record to the state topic. The process that coordinates the
+//! mirror picks it up here and carries it out, so another process can resume the switch after a
+//! crash.
 
 mod active_clients;
 mod config_watch;
@@ -25,7 +27,7 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 pub use self::context::Switcher;
 use self::run::{Interrupted, SwitchClock, SwitchRun};
 
-/// The pause before a switch begins again from its record.
+/// The pause before an interrupted switch resumes from its record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl Switcher {
@@ -47,12 +49,12 @@ struct SwitchJob<'s> {
     /// The clock of the last switch. It outlives an interruption, whose time counts towards the
     /// timeout of the switch too.
     clock: Option<SwitchClock>,
-    /// The last switch with a warning about its write fence. Ids begin at 1.
+    /// The last switch for which a write fence warning was logged. IDs start at 1.
     warned_switch_id: i32,
 }
 
 impl SwitchJob<'_> {
-    /// Goes on with the switch from its record, until it is over.
+    /// Resumes the switch from its record, and runs it to the end.
     async fn resume(&mut self) -> Result<(), Interrupted> {
         let context = self.switcher.context();
         let Some(switch) = context.states.switch_here(&context.mirror).await? else {

@@ -1,5 +1,7 @@
-//! Lists the topics and partitions of a switch as the source has them now. Must not judge their
-//! recorded states: `states` does.
+//! Works out which topics and partitions a running switch covers, from the source's current
+//! metadata. Topics can be created, expanded or recreated during a switch, so it may have to add
+//! them, wait until they are mirrored, or abort. `states` evaluates the recorded states of topics
+//! and partitions.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -28,7 +30,8 @@ use super::states::{CopyState, check_partition, check_topic};
 #[derive(Debug, Default)]
 pub(super) struct SwitchPartitions {
     pub(super) mirroring: Vec<TopicPartition>,
-    /// The partitions whose copy has not begun. Partition 0 stands for a topic without a record.
+    /// The partitions for which mirroring has not started. Partition 0 stands for a whole topic
+    /// that has no state record yet.
     pub(super) not_begun: Vec<TopicPartition>,
     /// The new topics that the patterns of the switch select.
     pub(super) added_topics: Vec<Arc<str>>,
@@ -67,7 +70,7 @@ impl Switcher {
         let mut partitions = SwitchPartitions::default();
         for topic in self.added_topics(topics, &matcher, &source)? {
             // A switch cannot drop a topic that was never mirrored, so it waits until it is known
-            // whether the mirror begins with this one.
+            // whether this one will be mirrored.
             let has_record = self.topic_record(&topic).is_some();
             if !has_record && plan.is_some() {
                 continue;
@@ -87,8 +90,9 @@ impl Switcher {
             .not_begun
             .extend(self.returning_topics(&matcher, &source)?);
 
-        // A new topic of a pair gets its direction first. After the switch it would follow the
-        // switched topics, which changes nothing if it belongs to the destination already.
+        // In a pair, wait until a new topic has been assigned a direction. After the switch it
+        // would follow the switched topics, which is harmless only if it is already active on the
+        // destination.
         if let Some(plan) = plan {
             for topic in self.lister.selected_topics(&source).into_keys() {
                 let belongs_to_destination = plan.topics.get(&topic).is_some_and(|planned| {
@@ -174,14 +178,15 @@ impl Switcher {
         }
     }
 
-    /// Refuses the switch if the mirror refuses one of its new topics. Such a topic has no record
-    /// and no copy, so no other check sees it.
+    /// Rejects the switch if one of its new topics cannot be mirrored. Such a topic has no state
+    /// record and does not exist on the destination, so no other check sees it.
     fn check_refused_topics(
         &self,
         source: &Metadata,
         is_new: impl Fn(&Arc<str>) -> bool,
     ) -> Result<(), Event> {
-        // A topic of another mirror is no part of this switch, and the verdict names it.
+        // A topic that belongs to another mirror is not part of this switch. The readiness check
+        // reports it.
         let belongs_to_others =
             |name| matches!(self.lister.claims(name).standing(), Standing::Refused(_));
 
@@ -198,7 +203,7 @@ impl Switcher {
         Ok(())
     }
 
-    /// Refuses the switch if the pair has no direction for a topic that the patterns select.
+    /// Rejects the switch if the pair has no direction for a topic that the patterns select.
     fn check_directions(&self, source: &Metadata, matcher: &NamePatterns) -> Result<(), Event> {
         let context = self.context();
         let Some(pairing) = context.states.pairing(&context.mirror) else {

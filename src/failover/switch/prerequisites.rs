@@ -1,5 +1,6 @@
-//! Checks before a switch that the clusters would allow each of its steps. Must not fence or stop a
-//! topic.
+//! Checks at the start of a planned switch that both clusters will allow each of its steps, so that
+//! a missing permission aborts it before any client is affected. It does not set a write fence or
+//! stop a topic.
 
 use std::sync::Arc;
 
@@ -11,9 +12,9 @@ use super::context::Switcher;
 use crate::epochs::missing_right;
 
 impl Switcher {
-    /// Checks the rights for the write fence, the elections, the final configs and the commits. For
-    /// the commits it runs an ordinary round of the group sync. `config_sync` can change the final
-    /// configs, so it ends before their validation.
+    /// Checks the permissions for the write fence, the leader elections, the final topic configs
+    /// and the consumer offsets. The offsets are checked by running a normal round of offset sync.
+    /// `config_sync` can change the final configs, so it completes before they are validated.
     pub(super) async fn check_rights(
         &self,
         topics: &[Arc<str>],
@@ -42,8 +43,8 @@ impl Switcher {
         };
         let commits = async { Ok(self.copy_commits(topics).await) };
 
-        // A retriable error of the commits is no missing right. The copy of the last commits waits
-        // for it.
+        // A retriable error from offset sync does not mean that a permission is missing. The final
+        // offset sync retries it.
         match tokio::try_join!(configs, commits) {
             Err(obstacle) | Ok(((), Err(obstacle @ Event::Obstacle(_)))) => obstacle,
             Ok(_) => Event::Allowed,

@@ -1,5 +1,8 @@
-//! Carries out one switch from its record: does the tasks, and records each step before its effect.
-//! Must not decide when the copy is complete: `domain::failover::switch` does.
+//! Carries out one planned switch: checks permissions, sets the write fence if requested, waits for
+//! the destination to catch up, syncs the final consumer offsets, stops mirroring, and waits until
+//! the topics are writable. Each step is recorded in the state topic before it takes effect, so
+//! that another process can resume. `domain::failover::switch` chooses the next task, and decides
+//! when the destination has caught up.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -26,26 +29,26 @@ use super::last_rounds::check_failures;
 use super::late_records::late_records_warning;
 use super::states::Writability;
 
-/// The pause between two readings of ends or states.
+/// The pause between two polls of end offsets or partition states.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-/// The further pause between two readings of the states, unless the state topic changes.
+/// The additional pause between two polls of the states, unless the state topic changes.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(500);
 
-/// A new reason for a wait is recorded this long after the last record.
+/// The minimum time after the last record before a new reason for waiting is recorded.
 const REASON_PAUSE: Duration = Duration::from_secs(2);
 
-/// A comparison of the logs allows the stop for this long.
+/// How long a comparison of the end offsets remains valid as the basis for the stop.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(5);
 
-/// A switch that has waited for so long validates its final configs again before its stop.
+/// A switch that has waited this long revalidates its final configs before it stops.
 const VALIDATION_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The time limit of the attempt to lift the write fence. Its own job goes on after that.
+/// The timeout for removing the write fence. After that, the write fence job keeps trying.
 const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time limit of the last reading of the source. The destination is writable, and the operator
-/// waits.
+/// The timeout for the final check of the source. It is short because the destination is already
+/// writable and the operator is waiting.
 const LAST_READING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time since the start of a switch: the time in its record when this process took it up, plus
@@ -71,27 +74,28 @@ impl SwitchClock {
     }
 }
 
-/// Why a switch must begin again from its record.
+/// Why a switch must restart from its record.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Interrupted {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The coordinator has refused a step, because the record or the comparison behind it is old.
+    /// The coordinator rejected a step, because the record or the comparison it was based on is
+    /// stale.
     #[error("the state has changed in the meantime")]
     Overtaken,
 }
 
-/// One attempt of this process to bring a switch to its end.
+/// One attempt by this process to complete a switch.
 pub(super) struct SwitchRun<'s> {
     switcher: &'s Switcher,
     clock: SwitchClock,
     /// The switch as this process has last recorded it, with the changes for its next record.
     switch: SwitchValue,
-    /// The records and commits that applications can miss. These become warnings if the switch
-    /// reaches its stop. `None` until this process has looked for them.
+    /// The records and consumer offsets that applications may miss. They become warnings if the
+    /// switch reaches its stop. `None` until this process has checked for them.
     losses: Option<Vec<String>>,
-    /// The warnings about share groups, the write fence and the sync jobs. Each copy of the commits
-    /// replaces them, because a cause can pass while the switch waits.
+    /// The warnings about share groups, the write fence and the sync jobs. Each offset sync
+    /// replaces them, because a cause can go away while the switch waits.
     last_warnings: Vec<String>,
     /// When this process has validated the final configs of all topics.
     validated_at: Option<Instant>,
@@ -160,7 +164,7 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
-    /// Runs the steps before the stop, until the stop or the giving up is recorded.
+    /// Runs the steps before the stop, until either the stop or the abort is recorded.
     async fn run_until_decided(&mut self) -> Result<(), Interrupted> {
         let mut progress = Progress::new(
             self.switch.step,
@@ -237,12 +241,12 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    /// Copies the last commits, and has the other sync jobs make their last rounds.
+    /// Syncs the final consumer offsets, and runs the other sync jobs one last time.
     async fn copy_last_changes(&mut self) -> Event {
         let switcher = self.switcher;
         let topics = &self.switch.topics;
 
-        // A switch that resumes behind its check has not looked for them in this process.
+        // A switch that resumes after its check step has not looked for losses in this process.
         if self.losses.is_none() {
             self.losses = Some(Box::pin(switcher.losses(topics)).await);
         }
@@ -364,7 +368,7 @@ impl<'s> SwitchRun<'s> {
         self.switch.warnings.push(warning.into());
     }
 
-    /// Records the stop of all topics. From then on the switch cannot be given up. `compared_at` is
+    /// Records the stop of all topics. From then on the switch cannot be aborted. `compared_at` is
     /// the start of the last comparison of the logs.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
         let losses = self.losses.take().unwrap_or_default();
@@ -388,7 +392,8 @@ impl<'s> SwitchRun<'s> {
             ..pairing.command(PromotionCause::Switch, None)
         });
 
-        // The source can get records after the comparison, so an old one does not allow the stop.
+        // The source can receive records after the comparison, so a stale one does not allow the
+        // stop.
         let deadline = compared_at + COMPARISON_LIFETIME;
         let switch = self.switch.clone();
         let is_stopped = states
@@ -404,7 +409,8 @@ impl<'s> SwitchRun<'s> {
         self.record(SwitchStep::Writable, None).await
     }
 
-    /// Has no time limit, because a stop cannot be given up. The record says what it waits for.
+    /// Has no timeout, because a stop cannot be aborted. The switch's record says what it is
+    /// waiting for.
     async fn wait_until_writable(&mut self) -> Result<(), Interrupted> {
         let mut changes = self.switcher.context().states.model().watch();
         loop {
@@ -419,7 +425,8 @@ impl<'s> SwitchRun<'s> {
                 }
             }
 
-            // Each look reads the states of all partitions, which takes CPU time from the stop.
+            // Each poll reads the states of all partitions, which takes CPU time away from the
+            // stop.
             sleep(POLL_PAUSE).await;
             timeout(UNCHANGED_PAUSE, changes.changed()).await.ok();
         }
@@ -469,7 +476,7 @@ impl<'s> SwitchRun<'s> {
         let mut unstopped = unstopped
             .into_iter()
             .map(|(key, state)| (key.partition, state));
-        // An earlier topic of the same name can have left the states of more partitions.
+        // An earlier topic with the same name may have left states for additional partitions.
         let first_unstopped = unstopped.find(|(partition, _)| {
             self.switch.has(&partition.topic)
                 && context.destination.leaders().partition(partition).is_some()
@@ -510,8 +517,8 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
-    /// Lifts the write fence of the topics that are still mirrored. The copy of a stopped topic is
-    /// writable, so its fence stays: otherwise both clusters would take records.
+    /// Removes the write fence from the topics that are still mirrored. A stopped topic is writable
+    /// on the destination, so its fence stays. Otherwise both clusters would accept writes.
     async fn lift_fence(&mut self) {
         let switcher = self.switcher;
         let context = switcher.context();

@@ -1,5 +1,6 @@
-//! Says how many finished records the share groups can get again after a switch. Must not refuse a
-//! switch.
+//! Warns how many acknowledged records may be redelivered to share groups after a switch. Only a
+//! share group's start offset can be synced, so records that it acknowledged beyond that offset are
+//! delivered again. The warning never blocks the switch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +17,13 @@ use truemirror_kafka::consumer_groups::share_progress::{GroupProgress, read_shar
 
 use super::context::Switcher;
 
-/// The most groups that the warning names.
+/// The maximum number of groups that the warning names.
 const NAMED_GROUPS: usize = 20;
 
 type ProgressByGroup = BTreeMap<Arc<str>, GroupProgress>;
 
 impl Switcher {
-    /// The warning for a switch of these sorted topics. `None` if no record comes again.
+    /// The warning for a switch of these sorted topics. `None` if no record would be redelivered.
     pub(super) async fn share_group_warning(&self, topics: &[Arc<str>]) -> Option<String> {
         // Another warning names the groups that are not copied.
         self.groups.as_ref()?;
@@ -64,7 +65,8 @@ impl Switcher {
     }
 }
 
-/// The most records of these sorted topics that a group gets again. `None` if that is unknown.
+/// An upper bound for the records of these sorted topics that are redelivered to a group. `None` if
+/// it is unknown.
 fn most_repeats(progress: &GroupProgress, topics: &[Arc<str>]) -> Option<i64> {
     let mut sum = 0_i64;
     for (partition, progress) in progress.as_ref().ok()? {

@@ -1,5 +1,7 @@
-//! Decides whether the recorded states of topics and partitions let a switch go on, before and
-//! after its stop. Must not send a request.
+//! Decides from the recorded states of topics and partitions whether a switch can proceed. Before
+//! the switch stops mirroring, every partition must be MIRRORING. Afterwards, the topics are
+//! writable once all partitions are STOPPED and their configs are restored. These functions send no
+//! requests.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::reason_text;
 
-/// Refuses a topic that the mirror does not copy.
+/// Rejects a topic that is not being mirrored.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
     // While a mirror claims a new topic, its record says STOPPED although no operator has stopped
     // it.
@@ -28,7 +30,7 @@ pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event>
     Err(Event::Obstacle(reason_text::encode(&reason)))
 }
 
-/// Whether the copy of a healthy partition runs.
+/// Whether mirroring of a healthy partition has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyState {
     /// No process has recorded a state of the partition yet.
@@ -36,8 +38,8 @@ pub(super) enum CopyState {
     Mirroring,
 }
 
-/// The error is the event for the switch: an obstacle for a partition that will not be MIRRORING
-/// soon, and a wait for one that is on its way.
+/// The error is the event for the switch: a blocker if the partition will not be MIRRORING soon,
+/// and a wait if it is about to be.
 pub(super) fn check_partition(
     partition: &TopicPartition,
     value: &PartitionValue,
@@ -69,7 +71,7 @@ pub(super) enum Writability {
     Writable,
     /// The switch waits, for this reason.
     NotYet(String),
-    /// The switch gives up, for this reason.
+    /// The switch is aborted, for this reason.
     Never(String),
 }
 
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_gives_up_on_a_topic_that_is_not_copied() {
+    fn a_switch_aborts_if_a_topic_is_not_being_mirrored() {
         let recreating = TopicValue {
             recreating: Some(TopicId([1; 16])),
             ..topic(DesiredState::Mirroring)
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_destination_is_writable_when_all_is_stopped_and_has_its_own_configs() {
+    fn the_destination_is_writable_once_partitions_stop_and_configs_are_restored() {
         let orders: Arc<str> = "orders".into();
         let stopped = topic(DesiredState::Stopped);
         let held = TopicValue {

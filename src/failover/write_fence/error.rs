@@ -1,4 +1,5 @@
-//! Why a write fence cannot be set or lifted, in words for operators. Must not send a request.
+//! The errors from setting or removing a write fence, the ACL with which `switch --fence` denies
+//! writes on the source. The messages are written for operators.
 
 use std::sync::Arc;
 

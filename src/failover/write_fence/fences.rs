@@ -1,5 +1,7 @@
-//! Finds the state of each recorded write fence from the state topics of both clusters. Must not
-//! send a request.
+//! Works out the state of each recorded write fence, the ACL with which `switch --fence` denies
+//! writes on the source. A fence belongs to a running switch, stays in place after a completed one,
+//! was abandoned by an aborted one, or has been taken over by the reverse mirror. This is derived
+//! from the state topics of both clusters, without sending requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_stays_during_its_switch_and_after_its_stop() {
+    fn a_fence_stays_during_its_switch_and_after_the_topic_is_stopped() {
         use FenceState::{Abandoned, Standing, Switching, Taken};
         use SwitchStep::{Done, GivenUp, GivingUp, Records};
 
@@ -138,7 +140,7 @@ mod tests {
             (Mirroring, switch("orders", Records, false), None, Abandoned),
             (Mirroring, switch("other", Records, true), None, Abandoned),
             (Stopped, None, Some(ID), Taken),
-            // The way back has taken over the fence of an earlier switch.
+            // The reverse mirror has taken over the fence of an earlier switch.
             (Stopped, None, Some(ID + 2), Standing),
         ];
         for (desired, switch, taken, expected) in cases {
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_incomplete_stop_is_about_to_remove_an_acl_for_all_users() {
+    fn only_an_unfinished_stop_will_remove_the_deny_acl_for_all_users() {
         let cases = [
             (Stopped, true, None, true),
             (Stopped, false, Some("User:*"), true),

@@ -1,10 +1,10 @@
-//! The write fence of a switch: an ACL that denies Write on the source topics to all users except
-//! super users. Must not touch an ACL that the mirror did not create, or that another mirror has
-//! taken over (`sync/topics/hand_over.rs`).
+//! The write fence of `switch --fence`: an ACL that denies Write on the source topics to everyone
+//! except superusers. This code never touches an ACL that the mirror did not create, or that
+//! another mirror has taken over (`sync/topics/hand_over.rs`).
 //!
-//! A topic's record names the fence from before the creation of the ACL until after its removal, so
-//! a crash leaves no unknown ACL. A job on the mirror's coordinator removes a fence that no switch
-//! needs, and warns of a fence that stays.
+//! The fence is recorded in the state topic before its ACL is created, and until after the ACL is
+//! removed, so a crash never leaves an unknown ACL. A job on the mirror's coordinator removes
+//! fences that no switch needs, and warns about those that stay.
 
 mod error;
 mod fences;
@@ -40,7 +40,7 @@ use self::fences::{Fences, UpstreamRecords, will_remove_denial};
 /// Pause between two rounds of the job.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// The ids of the fences that a WARN has named.
+/// The IDs of the fences for which a warning has been logged.
 #[derive(Debug, Default)]
 struct WarnedFences {
     standing: BTreeSet<i64>,
@@ -97,7 +97,7 @@ impl WriteFence {
         self.check_earlier_stops(topics).await
     }
 
-    /// The bits of the operations that truemirror may do on the source cluster.
+    /// The bit set of operations that truemirror is authorized to perform on the source cluster.
     async fn cluster_rights(&self) -> Result<i32, AclError> {
         let denials = self.denials();
         let connection = self.context.source.any(Lane::Control).await?;
@@ -106,8 +106,8 @@ impl WriteFence {
         Ok(cluster.cluster_authorized_operations)
     }
 
-    /// Refuses a topic that a mirror into the source has stopped, and whose read-only ACL it is
-    /// about to remove. That ACL equals a write fence, so `set` would rely on it.
+    /// Rejects a topic that a mirror into the source has stopped, and whose read-only ACL it is
+    /// about to remove. That ACL is identical to a write fence, so `set` would rely on it.
     async fn check_earlier_stops(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         if self.stopping_upstream(topics).is_empty() {
             return Ok(());
@@ -133,9 +133,9 @@ impl WriteFence {
             .collect()
     }
 
-    /// Records a fence for each topic, creates its ACL, and returns when every broker of the source
-    /// applies it. An equal ACL of an administrator serves as the fence, and stays theirs. May be
-    /// repeated.
+    /// Records a fence for each topic, creates its ACL, and returns once every source broker
+    /// enforces it. If an administrator has created an identical ACL, it serves as the fence and
+    /// remains theirs. Idempotent.
     pub async fn set(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         let _changing = self.changing.lock().await;
         let denials = self.denials();
@@ -145,8 +145,8 @@ impl WriteFence {
         let mut unfenced = topics.to_vec();
         unfenced.retain(|topic| !existing.contains(&read_only::rule(topic)));
 
-        // The id is new, because the way back may have taken over an earlier fence of the topic.
-        // Its lowest bit is set, because 0 in a record means no fence.
+        // The ID is new, because the reverse mirror may have taken over an earlier fence of the
+        // topic. Its lowest bit is set, because 0 in a record means no fence.
         let id = random::<i64>() | 1;
         let recorded = self.record(&unfenced, &FenceChange::Set(id)).await?;
         let mut unrecorded = unfenced;
@@ -229,8 +229,8 @@ impl WriteFence {
         Ok(self.denials().remove(&rules).await?)
     }
 
-    /// The fences outside of a running switch in words, with the command that removes them. Any
-    /// process can show this.
+    /// Describes the fences that do not belong to a running switch, with the command that removes
+    /// them. Any process can call this.
     pub fn notice(&self) -> Option<String> {
         let fences = self.fences_in_model();
 
@@ -270,8 +270,8 @@ impl WriteFence {
         repeat(&self.context, job).await;
     }
 
-    /// Names the fences that stay, removes those that no switch needs, and forgets those that are
-    /// gone.
+    /// Warns about the fences that stay, removes those that no switch needs, and drops the records
+    /// of those that are gone.
     async fn tidy_up(&self, warned: &mut WarnedFences) -> Result<(), WriteFenceError> {
         let _changing = self.changing.lock().await;
         let mirror = &self.context.mirror;
@@ -315,7 +315,8 @@ impl WriteFence {
             return Ok(());
         }
 
-        // The way back replaces the ACL of a fence that it has taken over, which is no removal.
+        // The reverse mirror replaces the ACL of a fence that it has taken over. That does not
+        // count as a removal.
         let removed = self.still_owned(topics).await?;
         if !removed.is_empty() {
             let MirrorContext { states, mirror, .. } = &self.context;
@@ -335,8 +336,8 @@ impl WriteFence {
         self.forget(&removed).await
     }
 
-    /// False while the other site of a pair can have taken a fence over in a record that is not
-    /// read yet, as after the start of this process. The next round asks again.
+    /// False while the other site of a pair may have taken over a fence in a record that this
+    /// process has not read yet, such as right after startup. The next round checks again.
     async fn knows_records_of_pair(&self) -> bool {
         let context = &self.context;
         let pairing = context.states.pairing(&context.mirror);
@@ -356,8 +357,8 @@ impl WriteFence {
         }
     }
 
-    /// Refuses a source whose identity is in doubt: the ACLs of another cluster are not the
-    /// mirror's.
+    /// Fails unless the source's identity is confirmed, so that the ACLs of another cluster are
+    /// never changed.
     fn check_source(&self) -> Result<(), WriteFenceError> {
         if !self.context.has_topic(|_| true) {
             return Err(WriteFenceError::UnconfirmedSource {
