@@ -1,4 +1,6 @@
-//! Counts the records that a deletion or a truncation removes. Must not save them.
+//! Counts the records that a repair would remove from a diverged destination topic, by deleting the
+//! topic or truncating its logs, and how many of them exist only on the destination. It only
+//! counts; `truemirror_rescue` saves those records.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,14 +16,14 @@ use super::needs::Extent;
 use super::subject::Subject;
 use super::unknown::Unknown;
 
-/// Bytes of a topic that are read to count its records. Behind them, every offset counts as a
+/// How many bytes of a topic are read to count its records. Beyond that, every offset counts as a
 /// record.
 const COUNTED_BYTES: usize = 4 << 20;
 
 /// The size of a removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Amount {
-    /// Removed records, with those of aborted transactions.
+    /// The removed records, including those of aborted transactions.
     pub records: u64,
     /// False if `records` is an upper limit.
     pub is_exact: bool,
@@ -50,7 +52,7 @@ impl Tally {
             .saturating_add(records.try_into().unwrap_or(u64::MAX));
     }
 
-    /// Each of these offsets can have a record.
+    /// Counts each of these offsets as a record, since it may hold one.
     fn add_unread(&mut self, offsets: Range<i64>) {
         let unread = u64::try_from(offsets.end.saturating_sub(offsets.start)).unwrap_or(0);
         self.records = self.records.saturating_add(unread);
@@ -161,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_is_exact_until_an_offset_stays_unread() {
+    fn a_count_is_exact_only_if_all_offsets_were_read() {
         let cases = [
             ("all is read", 9, 9, 3, false),
             ("the last batch ends behind the log", 12, 9, 3, false),

@@ -1,5 +1,7 @@
-//! Compares both logs of a topic's partitions now. Must not compare in another way than the owner
-//! of a partition does.
+//! Compares the source and destination logs of a topic before a repair. It finds out whether they
+//! have diverged, which tail of each log exists only on the destination (its *surplus*), and from
+//! which offset records must be saved to the rescue topic. It uses the same comparison as the
+//! process that mirrors a partition, so that the two always agree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +26,8 @@ use super::unknown::Unknown;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicComparison {
     Same,
-    /// A partition is ahead only by the control record of a stop, so the copy can go on.
+    /// A partition is ahead only by the control record that a stop wrote, so mirroring can
+    /// continue.
     BehindStop(String),
     /// A partition becomes FAILED under every policy.
     Fails(String),
@@ -122,8 +125,8 @@ impl Subject<'_> {
                 return Ok::<_, Unknown>(None);
             };
 
-            // A copy that ends below the start of its source gets a gap, whose removal takes all
-            // earlier records along.
+            // A destination log that ends below the source's log start offset gets a gap. Deleting
+            // the gap's fillers also deletes all earlier records.
             if let Some(own) = own_beginnings.get(&index)
                 && surplus.from < own.end
             {
@@ -174,7 +177,8 @@ impl Subject<'_> {
         starts.buffered(PARTITIONS_AT_ONCE).try_collect().await
     }
 
-    /// True if this turn has mirrored the partition, and has found no difference in it.
+    /// True if the partition has been mirrored since the last change of direction, and no
+    /// difference was found in it.
     fn was_mirroring(&self, index: i32) -> bool {
         let topic_id = self.topics.destination.topic_id;
         let has_no_difference = |state: &PartitionValue| {
@@ -184,8 +188,8 @@ impl Subject<'_> {
             && self.state(index).is_some_and(has_no_difference)
     }
 
-    /// By partition: the first offsets of the destination, if the source lacks them without having
-    /// removed them as the active cluster.
+    /// For each partition, the range at the start of the destination's log that the source does not
+    /// have, unless the source deleted it while it was the active cluster.
     async fn own_beginnings(&self) -> Result<BTreeMap<i32, Range<i64>>, Unknown> {
         let mut beginnings = BTreeMap::new();
         if self.source_began_at.values().all(|offset| *offset == 0) {
@@ -209,7 +213,7 @@ impl Subject<'_> {
         Ok(beginnings)
     }
 
-    /// The cuts that remove these tails.
+    /// The truncations that remove these tails.
     pub fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
         let cut = |(index, surplus): &(i32, Surplus)| Cut {
             partition: self.partition(*index),

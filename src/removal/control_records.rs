@@ -1,5 +1,7 @@
-//! Finds out whether a new copy needs control records, and whether truemirror may write them. Must
-//! not write a control record to a log.
+//! The mirror keeps offsets identical by writing control records where the source has no record,
+//! for example after compaction. Before a repair removes anything, this file checks whether
+//! mirroring the topic again would need control records, and whether truemirror is authorized to
+//! write them. It writes none.
 
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::desired::Values;
@@ -10,7 +12,7 @@ use super::needs::LogToCopy;
 use super::subject::Subject;
 use super::unknown::Unknown;
 
-/// True if the destination takes WriteTxnMarkers from truemirror.
+/// True if the destination accepts WriteTxnMarkers from truemirror.
 pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
     let connection = subject.connection(Side::Destination).await?;
     let access = marker_access(&connection, subject.name, subject.settings.request_timeout).await;

@@ -1,5 +1,6 @@
-//! Finds out whether the destination would create a deleted topic again, and take its held configs.
-//! Must not change a topic: it sends validations.
+//! Before a repair deletes a diverged destination topic, checks that the topic could be created
+//! again, and that the destination would accept the config overrides that mirroring needs (the
+//! *held* configs). It only sends `validate_only` requests, and changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use super::obstacle::{Obstacle, Resource, is_denied};
 use super::subject::Subject;
 use super::unknown::Unknown;
 
-/// True if truemirror has the right to create the topic. Brokers check it before they look whether
-/// the topic exists.
+/// True if truemirror is authorized to create the topic. Brokers check this before they check
+/// whether the topic exists.
 pub async fn may_create(
     controller: &Connection,
     topic: &Arc<str>,
@@ -76,7 +77,7 @@ pub(super) async fn creation_obstacle(
         choose_replication_factor(cluster, &controller, &subject.unused_name(), replication).await;
     let source = topic_configs(&to_be_copied(&configs.source, &configs.destination));
 
-    // Brokers validate configs, replicas and policies only for a free name.
+    // Brokers validate configs, replicas and policies only for a name that is not in use.
     let wanted = NewCopy {
         name: &subject.unused_name(),
         partitions: subject.partition_count(Side::Source),
@@ -94,7 +95,7 @@ pub(super) async fn creation_obstacle(
         known_limit: &KnownBatchLimit::default(),
     };
 
-    // The held configs that this validation does not cover are tried on the old topic.
+    // Overrides that this validation does not cover are validated against the old topic.
     let destination = effective(&configs.destination);
     let mut unvalidated: Values = held_configs(&source.effective, &destination)
         .into_iter()
@@ -117,14 +118,14 @@ pub(super) async fn creation_obstacle(
         }
     }
 
-    // A tiered topic refuses values that the new topic takes, if need be without tiering.
+    // A tiered topic rejects values that the new topic accepts, if necessary without tiering.
     if Tiering::of(&destination) != Tiering::Off {
         unvalidated.retain(|key, _| !key.starts_with("retention.") && &**key != "cleanup.policy");
     }
     hold_obstacle(subject, &destination, unvalidated.into_iter().collect()).await
 }
 
-/// Why the existing topic could not get these configs.
+/// Why the existing topic would not accept these config overrides.
 pub(super) async fn hold_obstacle(
     subject: &Subject<'_>,
     effective: &Values,
@@ -150,7 +151,8 @@ pub(super) async fn hold_obstacle(
     }
 }
 
-/// Checks a creation without a validation, because truemirror may not create any free name.
+/// The fallback if truemirror is not authorized to validate a creation under an unused name: it
+/// checks the number of brokers and their configs instead.
 async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, Unknown> {
     let topics = Topics::Named(vec![Arc::clone(subject.name)]);
     let metadata = subject.clusters.destination.refresh(topics).await;
@@ -173,7 +175,7 @@ async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, 
     Ok(brokers.obstacle(subject.name, factor))
 }
 
-/// The configs of one broker of the destination; empty without the right to read them.
+/// The configs of one destination broker; empty without the permission to read them.
 async fn read_broker_configs(
     subject: &Subject<'_>,
     metadata: &Metadata,
@@ -230,7 +232,7 @@ impl Brokers {
             return configured;
         }
 
-        // Without the right to read the default, the old topic is the best evidence of it.
+        // Without the permission to read the default, the old topic is the best evidence of it.
         let default = self.configs.get("default.replication.factor");
         let default = default.and_then(|value| value.parse().ok());
         default.or(self.replicas_of_old_topic).unwrap_or(1)
@@ -242,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_validation_the_brokers_are_counted_and_a_policy_needs_the_right() {
+    fn without_validation_checks_the_broker_count_and_needs_create_for_a_policy() {
         let default_3 = Some(("default.replication.factor", "3"));
         let default_1 = Some(("default.replication.factor", "1"));
         let policy = Some(("create.topic.policy.class.name", "Strict"));

@@ -1,5 +1,7 @@
-//! Finds the groups from which a deletion or a cut takes a commit, and where they go on. Must not
-//! commit, nor make brokers create `__consumer_offsets`.
+//! A repair deletes or truncates a diverged destination topic, which invalidates some committed
+//! offsets there. This file finds the affected consumer groups, and the offsets at which they
+//! should resume. It commits nothing, and avoids requests that would make brokers create
+//! `__consumer_offsets`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +21,11 @@ use super::unknown::Unknown;
 /// By group: its offsets in one topic.
 pub type GroupPositions = BTreeMap<Arc<str>, OffsetsByPartition>;
 
-/// The commits of the groups of one cluster.
+/// The committed offsets of all groups on one cluster.
 #[derive(Debug, Default)]
 pub struct ClusterCommits {
     by_topic: BTreeMap<Arc<str>, GroupPositions>,
-    /// The groups whose commits truemirror may not read.
+    /// The groups whose offsets truemirror is not authorized to read.
     pub hidden: Vec<Arc<str>>,
 }
 
@@ -70,12 +72,13 @@ impl ClusterCommits {
 pub struct GroupMoves {
     /// By partition: the end of the records that the source has, too.
     pub cuts: OffsetsByPartition,
-    /// Where each group goes on in the partitions in which it loses its commit.
+    /// Where each group resumes in the partitions in which its committed offset becomes invalid.
     pub positions: GroupPositions,
 }
 
 impl Subject<'_> {
-    /// `commits` are those of the destination. Compares both logs only if a deletion takes one.
+    /// `commits` are the destination's committed offsets. The logs are compared only if deleting
+    /// the topic would delete a committed offset.
     pub async fn group_moves(
         &self,
         extent: Extent<'_>,
@@ -98,8 +101,8 @@ impl Subject<'_> {
         Ok(GroupMoves { cuts, positions })
     }
 
-    /// Gives each group the place that a truncation would give it. Returns the cuts of that
-    /// truncation.
+    /// For a topic that will be recreated, moves each group to the offset that it would get after a
+    /// truncation. Returns the offsets at which that truncation would take place.
     #[truemirror_host::boxed]
     async fn move_into_new_topic(
         &self,
@@ -122,7 +125,7 @@ impl Subject<'_> {
     }
 }
 
-/// Keeps only the commits behind a cut, and sets them to the cut.
+/// Keeps only the committed offsets beyond the truncation point, and resets them to that point.
 fn move_to_cuts(positions: &mut GroupPositions, cuts: &OffsetsByPartition) {
     for offsets in positions.values_mut() {
         let behind = cuts

@@ -1,5 +1,7 @@
-//! Finds out whether the steps after a deletion or a cut are allowed. Must not take a step: it
-//! reads rights and sends validations.
+//! Before a repair deletes or truncates a diverged destination topic, checks that the related steps
+//! will succeed: saving its records, recreating it, overriding its configs, and mirroring it again.
+//! Otherwise the records would be gone and the topic could still not be mirrored. It only reads
+//! permissions and sends `validate_only` requests.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -36,7 +38,7 @@ impl Subject<'_> {
         let operations = destination_operations(extent, &to_copy, self.has_write_fence);
         obstacles.extend(self.copy_obstacle(Side::Destination, &operations).await?);
 
-        // The other checks need these rights.
+        // The other checks need these permissions.
         if !obstacles.is_empty() {
             return Ok(obstacles);
         }
@@ -53,8 +55,8 @@ impl Subject<'_> {
             Extent::Ends(_) => obstacles.extend(self.config_obstacle(&configs).await?),
         }
 
-        // The right is checked before the need, because the need can take a read of the whole
-        // source.
+        // The permission is checked first, because finding out whether control records are needed
+        // can mean reading the whole source topic.
         if obstacles.is_empty()
             && !may_write_control_records(self).await?
             && needs_control_records(self, &effective(&configs.source), &to_copy).await?
@@ -98,7 +100,7 @@ impl Subject<'_> {
         }))
     }
 
-    /// Why the topic could not get the held configs after a cut.
+    /// Why the topic would not accept its config overrides after a truncation.
     async fn config_obstacle(
         &self,
         configs: &BySide<Configs>,
@@ -111,7 +113,8 @@ impl Subject<'_> {
         hold_obstacle(self, &destination.effective, held).await
     }
 
-    /// The rights on the topic that the next copy needs at one side, and that truemirror lacks.
+    /// The permissions on the topic that mirroring needs on one cluster, and that truemirror is
+    /// missing.
     async fn copy_obstacle(
         &self,
         side: Side,

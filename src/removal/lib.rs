@@ -1,6 +1,7 @@
-//! Finds out whether a destination topic differs from its source, which records `on_divergence`
-//! removes then, and whether every later step is allowed. `plan`, `check`, dry runs and the
-//! mirror's coordinator all use this crate, so they agree. Must not change a cluster.
+//! Previews the repair of a diverged topic: whether the destination differs from the source, which
+//! records `on_divergence` would remove by deleting or truncating it, and whether every later step
+//! is allowed. `plan`, `check`, dry runs and the mirror's coordinator all use this crate, so they
+//! agree. It never changes a cluster.
 
 mod amount;
 mod comparison;

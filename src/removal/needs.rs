@@ -1,5 +1,6 @@
-//! Decides what the copy after a removal needs: offsets, rights and a fill. Must not send a
-//! request.
+//! Works out what it takes to mirror a topic again after a repair has deleted or truncated it on
+//! the destination: the offsets to copy, the permissions, and how many fillers (placeholder
+//! records) are needed before the source's log start offset. It sends no requests.
 
 use std::collections::BTreeMap;
 
@@ -65,21 +66,22 @@ pub(super) fn destination_operations(
 ) -> Vec<Operation> {
     let mut operations = Vec::new();
 
-    // A write fence hides the right to write, and the mirror takes it over before it removes
-    // anything.
+    // Under a write fence, Write always appears to be denied. The mirror takes over the fence
+    // before it removes anything.
     if !has_write_fence {
         operations.push(WRITE);
     }
     operations.extend([READ, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
 
-    // DeleteRecords removes the fill in front of the source's first offset.
+    // DeleteRecords removes the fillers before the source's log start offset.
     if matches!(extent, Extent::Topic) || to_copy.iter().any(LogToCopy::begins_with_gap) {
         operations.push(DELETE);
     }
     operations
 }
 
-/// A new topic begins at offset 0, so all offsets in front of the source's start need a fill.
+/// A new topic starts at offset 0, so all offsets before the source's log start offset need
+/// fillers. Returns a blocker if there are more than `limit`.
 pub(super) fn long_prefix_obstacle(to_copy: &[LogToCopy], limit: i64) -> Option<Obstacle> {
     let log = to_copy.iter().find(|log| log.source.log_start > limit)?;
     Some(Obstacle::Fatal(format!(
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_copies_all_logs_and_a_cut_only_its_own() {
+    fn recreating_copies_all_partitions_and_truncating_only_the_truncated_ones() {
         let starts = |extent| -> Vec<_> {
             let logs = logs_to_copy(extent, &source_ends());
             logs.iter().map(|log| (log.partition, log.from)).collect()
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn delete_is_needed_for_a_new_topic_and_for_a_cut_below_the_start_of_the_source() {
+    fn needs_delete_to_recreate_or_to_truncate_below_the_source_log_start() {
         let cases = [
             (None, true),
             (Some(cut(1, 49)), true),
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn no_topic_is_deleted_whose_prefix_is_too_long_to_fill() {
+    fn deletion_is_blocked_if_the_source_log_start_exceeds_the_prefix_limit() {
         let to_copy = logs_to_copy(Extent::Topic, &source_ends());
         assert_eq!(long_prefix_obstacle(&to_copy, 50), None);
 

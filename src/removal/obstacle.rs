@@ -1,5 +1,6 @@
-//! Why truemirror may not delete or cut a log now, as a message for operators. Must not send a
-//! request.
+//! The blockers of a repair: reasons why truemirror must not delete or truncate a diverged
+//! destination topic yet, such as a missing permission that a later step needs. Each has a message
+//! for operators that includes the remedy.
 
 use std::fmt;
 
@@ -15,16 +16,16 @@ use super::unknown::Unknown;
 /// A step that would fail after the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// A right is missing. truemirror goes on by itself after the grant.
+    /// A permission is missing. truemirror continues automatically once it is granted.
     Right {
         side: Side,
         operations: Vec<&'static str>,
         resource: Resource,
-        /// The step, as the end of "truemirror needs it to".
+        /// The step that needs it, worded to complete "truemirror needs it to ...".
         purpose: &'static str,
     },
-    /// The destination refuses the step for another reason. truemirror goes on by itself when this
-    /// changes.
+    /// The destination rejects the step for another reason. truemirror continues automatically once
+    /// that changes.
     Refused(String),
     /// An operator must change the configuration.
     Fatal(String),
@@ -63,7 +64,7 @@ impl fmt::Display for Resource {
 }
 
 impl Obstacle {
-    /// Without this right the transaction coordinators list nothing, as if no transaction were
+    /// Without this permission the transaction coordinators list nothing, as if no transaction were
     /// open.
     pub fn hidden_transactions() -> Self {
         Self::Right {
@@ -84,7 +85,7 @@ impl Obstacle {
         }
     }
 
-    /// The obstacle with its remedy.
+    /// The blocker with its remedy.
     pub fn message(&self, clusters: BySide<&Cluster>) -> String {
         match self {
             Self::Refused(message) | Self::Fatal(message) => message.clone(),
@@ -106,8 +107,8 @@ impl Obstacle {
         }
     }
 
-    /// The obstacle behind a refused validation. `step` is the end of "the destination would refuse
-    /// to".
+    /// Converts a rejected validation into a blocker, or into `Unknown` if the error is retriable.
+    /// `step` completes "the destination would refuse to ...".
     pub(super) fn of_refusal(error: AdminError, step: &str) -> Result<Self, Unknown> {
         let remedy = match error.code() {
             None | Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => return Err(Unknown::of(error)),
@@ -129,7 +130,7 @@ impl Obstacle {
     }
 }
 
-/// True if a right is the cause of the refusal.
+/// True if the request failed because of a missing permission.
 pub(super) fn is_denied(error: &AdminError) -> bool {
     matches!(
         error.code(),
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lasting_refusal_is_an_obstacle_with_its_remedy_and_a_passing_one_is_unknown() {
+    fn permanent_errors_are_blockers_with_a_remedy_and_retriable_ones_are_unknown() {
         let left_out = AdminError::LeftOut {
             api: "CreateTopics",
             subject: "orders".into(),
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_failed_authorization_is_a_missing_right() {
+    fn only_authorization_failures_count_as_a_missing_permission() {
         assert!(is_denied(&refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
         assert!(is_denied(&refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
         assert!(!is_denied(&refused(ErrorCode::POLICY_VIOLATION)));

@@ -1,4 +1,6 @@
-//! Foresees what `on_divergence` does with a topic. Must not change a cluster.
+//! Predicts what the `on_divergence` policy would do with a topic that exists on both clusters:
+//! continue mirroring, fail, or remove records from the destination by recreating or truncating the
+//! topic. For a removal it also counts the records and lists the blockers. It changes nothing.
 
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::reasons::with_command;
@@ -17,13 +19,13 @@ use super::unknown::Unknown;
 /// The next thing that happens to a topic whose desired state is MIRRORING.
 #[derive(Clone, Debug)]
 pub enum Preview {
-    /// The copy goes on. The message can have a warning.
+    /// Mirroring continues. The message may contain a warning.
     Continues(String),
     /// The copy differs, and the policy is `fail`: a partition becomes FAILED with this reason, and
     /// no record is removed.
     Differs(String),
-    /// A partition becomes FAILED with this reason, and no record is removed: no policy repairs it,
-    /// or `truncate` finds no end to cut.
+    /// A partition becomes FAILED with this reason, and no record is removed: either no policy can
+    /// repair it, or `truncate` finds nothing to truncate.
     Fails(String),
     Removes(Removal),
 }
@@ -42,7 +44,7 @@ pub struct Removal {
     pub obstacles: Vec<Obstacle>,
 }
 
-/// What the policy makes of a comparison.
+/// What the policy does with the result of a comparison.
 enum Decision {
     KeepRecords(Preview),
     Recreate { reason: String },
@@ -50,7 +52,7 @@ enum Decision {
 }
 
 impl Decision {
-    /// Records go only for a proven difference, and only if the policy says so.
+    /// Records are removed only for a proven difference, and only if the policy says so.
     fn of(verdict: TopicComparison, policy: OnDivergence) -> Result<Self, Unknown> {
         let preview = match verdict {
             TopicComparison::Same => {
@@ -99,8 +101,8 @@ impl Subject<'_> {
         Ok(preview)
     }
 
-    /// The most that a repair could remove, by the offsets of the destination alone. A topic that
-    /// is too large for [`Self::preview`] could otherwise never get a permit.
+    /// An upper bound for what a repair could remove, based only on the destination's offsets.
+    /// Otherwise a topic that is too large for [`Self::preview`] could never be approved.
     pub async fn upper_bound(&self) -> Result<Removal, Unknown> {
         let logs = self.ends(Side::Destination).await?;
         // Without the source, the operator could not tell a large topic from a dead cluster.
@@ -185,8 +187,8 @@ impl Subject<'_> {
         }))
     }
 
-    /// Why truemirror could not make these cuts. A retriable error is no obstacle: the cut follows
-    /// when it has passed.
+    /// Why truemirror could not perform these truncations. A retriable error is not a blocker,
+    /// because the truncation proceeds once the error clears.
     async fn takeover_obstacle(
         &self,
         takeover: Option<&Takeover>,
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_go_only_for_a_difference_and_only_by_the_policy() {
+    fn records_are_removed_only_if_logs_differ_and_the_policy_allows_it() {
         let why = || "why".to_owned();
         let policies = [
             OnDivergence::Fail,

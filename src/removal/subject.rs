@@ -1,5 +1,7 @@
-//! An existing destination topic with its source and the settings of its mirror. Must not compare
-//! or change a log.
+//! Defines `Subject`, the topic that a repair might delete or truncate on the destination. It
+//! bundles the topic's metadata on both clusters, its recorded state and the mirror's settings, and
+//! has helpers for connections, end offsets and log readers. The other files of this crate add the
+//! comparisons and checks as methods.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,7 +34,7 @@ use super::unknown::Unknown;
 /// How long a partition may be without a leader that responds.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The settings of a mirror that decide about a removal and the steps after it.
+/// The mirror settings that affect a removal and the steps after it.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub mirror: Arc<str>,
@@ -72,11 +74,12 @@ pub struct Subject<'a> {
     pub states: &'a [(i32, PartitionValue)],
     /// By partition: the records that both logs have from an earlier copy.
     pub common_records: &'a [CommonRecords],
-    /// By partition: the source has never had the records below this offset as the active cluster.
+    /// For each partition, the source's log start offset when it became the active cluster. It
+    /// never had earlier records in that role.
     pub source_began_at: &'a OffsetsByPartition,
     /// The notes that explain the holes of a topic that is not compacted any more.
     pub compaction: &'a CompactionNotes,
-    /// The recorded values that `stop` sets back.
+    /// The recorded config values that `stop` restores.
     pub restored_configs: &'a [ConfigChange],
     /// True while a switch denies Write on the destination topic, also to truemirror. The mirror
     /// takes that fence over before it removes anything.
@@ -117,7 +120,7 @@ impl<'a> Subject<'a> {
         entry.map(|(_, value)| value)
     }
 
-    /// A name that no topic has, and that the rights for rescue topics cover.
+    /// An unused topic name that is covered by the permissions for rescue topics.
     pub(super) fn unused_name(&self) -> Arc<str> {
         rescue_topic(self.name, 0)
     }
@@ -148,7 +151,7 @@ impl<'a> Subject<'a> {
         logs.once_compacted_below(compacted_below)
     }
 
-    /// The demands on the replicas of the topic that replaces the destination topic.
+    /// The replication requirements for the topic that replaces the destination topic.
     pub(super) fn replication_of_new_topic(&self) -> Replication {
         Replication {
             configured: self.settings.replication_factor,

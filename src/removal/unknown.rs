@@ -1,5 +1,6 @@
-//! Why a fact about a removal could not be read. Must not describe a refusal that lasts: that is
-//! an obstacle.
+//! The error for when the preview of a repair cannot read something it needs, so that it is unknown
+//! which records would be removed or whether that is allowed. A permanent rejection is not reported
+//! here, but as a blocker.
 
 use std::sync::Arc;
 
