@@ -1,8 +1,9 @@
-//! Lets the real brokers in as they let each other in: with TLS, with a login, or with both. Must
-//! not answer a fetch.
+//! During a takeover, truemirror acts as a broker, and the real brokers connect to it to fetch.
+//! This file authenticates them as they authenticate each other: with TLS, SASL, or both. It serves
+//! no fetches.
 //!
-//! A wrong login gets no response. A client that comes here by mistake would take a refusal for
-//! final, but retries after a closed connection.
+//! Wrong credentials get no response. A client that connects here by mistake would treat an
+//! authentication error as fatal, but retries after a closed connection.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,16 +33,16 @@ use super::cluster_info::BrokerListener;
 use super::error::TakeoverError;
 use super::peer::Peer;
 
-/// The time limit for reading the files, and for the TLS handshake and the login of a broker.
+/// The timeout for reading the files, and for a broker's TLS handshake and authentication.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// The pause after a wrong login, so that nobody can try passwords fast.
+/// The pause after wrong credentials, so that passwords cannot be guessed quickly.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Passwords that are hashed at the same time.
 static HASHING: Semaphore = Semaphore::const_new(2);
 
-/// Why truemirror cannot admit the brokers in the way in which they admit each other.
+/// Why truemirror cannot authenticate the brokers the way they authenticate each other.
 #[derive(Debug, thiserror::Error)]
 enum SetupError {
     #[error(
@@ -71,18 +72,18 @@ enum SetupError {
 
 type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
-/// `None` if truemirror cannot check a login with this mechanism.
+/// `None` if truemirror cannot verify credentials with this mechanism.
 pub(super) fn supported_mechanism(name: &str) -> Option<Mechanism> {
     Mechanism::from_name(name).filter(|known| *known != Mechanism::OauthBearer)
 }
 
-/// The TLS and the login of our port.
+/// The TLS and SASL settings of our port.
 #[derive(Default)]
 pub(super) struct Admission {
     tls: Option<TlsServer>,
     login: Option<Login>,
     has_admitted: AtomicBool,
-    /// The first wrong certificate or login, in words.
+    /// A description of the first rejected certificate or credentials.
     refusal: OnceLock<String>,
 }
 
@@ -137,8 +138,8 @@ impl Admission {
         Ok(admission)
     }
 
-    /// The wrong certificate or login, if it has kept all brokers out. Another try would end in the
-    /// same way.
+    /// The error for a wrong certificate or credentials, if it has kept all brokers out. A retry
+    /// would fail in the same way.
     pub(super) fn last_error(&self) -> Option<TakeoverError> {
         let refusal = self.refusal.get()?;
         if self.has_admitted.load(Ordering::Relaxed) {
@@ -147,7 +148,7 @@ impl Admission {
         Some(TakeoverError::Refused(refusal.clone()))
     }
 
-    /// Runs the TLS handshake and the login.
+    /// Runs the TLS handshake and SASL authentication.
     pub(super) async fn admit(&self, stream: Box<dyn Stream>) -> io::Result<Peer> {
         let mut peer = match &self.tls {
             None => Peer::new(stream),
@@ -184,7 +185,7 @@ impl Admission {
     }
 }
 
-/// The login that the brokers must show.
+/// The credentials that the brokers must present.
 struct Login {
     mechanism: Mechanism,
     username: String,
@@ -195,7 +196,7 @@ impl Login {
     fn read(mechanism: Mechanism, login: &config::Login) -> Result<Self, BoxedError> {
         let password = read_secret(&login.password)?;
         let hash = mechanism.scram_hash().unwrap_or(ScramHash::Sha256);
-        // Kafka's default. Clients of the partition wait while a broker logs in.
+        // Kafka's default. Clients of the partition wait while a broker authenticates.
         let iterations = Iterations::new(Iterations::MIN)?;
         Ok(Self {
             mechanism,
@@ -209,8 +210,8 @@ impl Login {
         })
     }
 
-    /// Answers the calls of Kafka's `SaslClientAuthenticator`. False if the user or the password is
-    /// wrong.
+    /// Responds to the requests of Kafka's `SaslClientAuthenticator`. False if the username or the
+    /// password is wrong.
     async fn run(&self, peer: &mut Peer) -> io::Result<bool> {
         self.handshake(peer).await?;
         let (header, first_message) = peer.request::<SaslAuthenticateRequest>().await?;
@@ -240,8 +241,8 @@ impl Login {
 
     async fn handshake(&self, peer: &mut Peer) -> io::Result<()> {
         let (header, _) = peer.request::<ApiVersionsRequest>().await?;
-        // Brokers ask in version 0 before a login. Other clients would take the short answer for
-        // all that the cluster can do.
+        // Brokers use version 0 before they authenticate. Other clients would mistake the short
+        // response for everything that the cluster supports.
         if header.version != 0 {
             return Err(io::Error::other("the request is from a client"));
         }
@@ -291,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_that_the_table_does_not_fit_is_refused_with_the_remedy() {
+    fn missing_or_unsupported_inter_broker_security_is_rejected_with_a_remedy() {
         let text = "[destination]\nbootstrap_servers = \
                     [\"d:1\"]\n[destination.takeover]\ncontrollers = [\"c:1\"]\nbroker_id = \
                     9\nbind = \"127.0.0.1:9\"\n[[mirror]]\nname = \"m\"\nsource.bootstrap_servers \

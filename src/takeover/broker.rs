@@ -1,5 +1,7 @@
-//! truemirror as a broker of the cluster: registered, fenced or not, alive by its heartbeats. Must
-//! not know partitions.
+//! Registers truemirror as a broker with the KRaft controllers for the duration of a takeover,
+//! keeps the registration alive with heartbeats, and has the broker fenced or unfenced. Where the
+//! controllers support it, the broker is *cordoned*, so that no new partitions are placed on it.
+//! The partitions that it leads are handled in `group`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,14 +23,14 @@ use super::cluster_info::ClusterInfo;
 use super::controllers::Controllers;
 use super::error::TakeoverError;
 
-/// The time between two heartbeats. Controllers give up a broker after `broker.session.timeout.ms`,
-/// 9 s by default.
+/// The time between two heartbeats. Controllers fence a broker after `broker.session.timeout.ms`, 9
+/// s by default.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time between two heartbeats while the controller has not done yet what we want.
 const SOON: Duration = Duration::from_millis(20);
 
-/// Without a response for so long, another broker may lead our partitions.
+/// After this long without a response, another broker may be leading our partitions.
 const LEASE: Duration = Duration::from_secs(3);
 
 /// How long a controller may take to fence or unfence us.
@@ -72,7 +74,7 @@ pub(super) struct HeartbeatStatus {
 /// registration.
 pub(super) type Heartbeats = watch::Receiver<Option<HeartbeatStatus>>;
 
-/// True while the controller surely takes us for alive.
+/// True while the controller certainly considers us alive.
 pub(super) fn is_alive(heartbeats: &Heartbeats) -> bool {
     let last = *heartbeats.borrow();
     last.is_some_and(|status| status.sent.elapsed() < LEASE)
@@ -89,7 +91,7 @@ pub(super) fn alive() -> Heartbeats {
     watch::channel(Some(status)).1
 }
 
-/// A registered broker. Without it the heartbeats end, and the controllers fence the broker.
+/// A registered broker. Dropping it ends the heartbeats, and the controllers then fence the broker.
 #[derive(Debug)]
 pub(super) struct Broker {
     pub(super) id: BrokerId,
@@ -113,8 +115,9 @@ pub(super) struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// The same id after a crash, so that the controllers accept us before the old session ends. No
-    /// two living processes have it, because only one of them can open the port.
+    /// An incarnation ID that is the same after a crash, so that the controllers accept us before
+    /// the old session ends. No two live processes share it, because only one of them can open the
+    /// port.
     fn incarnation(&self) -> Uuid {
         let name = format!("{} {} {}", self.id, self.bind, self.address);
         let hash = digest(&SHA256, name.as_bytes());
@@ -214,7 +217,7 @@ fn ends_registration(code: ErrorCode) -> bool {
 }
 
 impl Broker {
-    /// Fails unless the controllers surely take us for alive.
+    /// Fails unless the controllers certainly consider us alive.
     pub(super) fn check_alive(&self) -> Result<(), TakeoverError> {
         if !is_alive(&self.heartbeats) {
             let message = "the controllers are not responding to heartbeats";
@@ -337,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_controller_ends_no_registration() {
+    fn a_controller_change_does_not_end_the_registration() {
         for (code, ends) in [
             (ErrorCode::NOT_CONTROLLER, false),
             (ErrorCode::REQUEST_TIMED_OUT, false),

@@ -1,5 +1,7 @@
-//! Reads the settings that a new broker must share with the real brokers: the listener for brokers,
-//! a rack, the features. Must not register anything.
+//! For a takeover, truemirror briefly registers as a broker of the destination. This file reads the
+//! settings that it must share with the real brokers: the inter-broker listener, a rack and the
+//! supported features. It also rejects clusters where a takeover is impossible or unsafe. It
+//! registers nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use super::error::TakeoverError;
 
 const CONTEXT: &str = "cannot read the destination's broker configuration";
 
-/// No topic can have this name, so only a right on all topics covers it.
+/// No topic can have this name, so only a permission on all topics covers it.
 const ALL_TOPICS: &str = "*";
 
 /// How Kafka numbers security protocols (`SecurityProtocol`).
@@ -42,7 +44,7 @@ pub(super) struct ClusterInfo {
 }
 
 impl ClusterInfo {
-    /// Refuses a cluster that would place new partitions on truemirror.
+    /// Rejects a cluster that would place new partitions on truemirror.
     pub(super) fn check_placement(&self) -> Result<(), TakeoverError> {
         let listener = &self.listener;
         if listener.is_shared && !self.cordons {
@@ -66,7 +68,7 @@ pub(super) struct BrokerListener {
     /// The number of its security protocol.
     pub(super) protocol: i16,
     pub(super) has_tls: bool,
-    /// The SASL mechanism, if the brokers log in.
+    /// The SASL mechanism, if the brokers use SASL.
     pub(super) mechanism: Option<Arc<str>>,
     /// True if the brokers have no other listener, so that clients use it too.
     pub(super) is_shared: bool,
@@ -147,8 +149,8 @@ async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, 
     Ok(Metadata::from_response(response))
 }
 
-/// Refuses a user who would not see a replica on truemirror. `code` is the error of [`ALL_TOPICS`].
-/// Brokers check the right before the name.
+/// Rejects a user that might not see a replica placed on truemirror. `code` is the error for
+/// [`ALL_TOPICS`]. Brokers check authorization before they validate the name.
 fn check_describe(code: Option<ErrorCode>) -> Result<(), TakeoverError> {
     if code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
         return Err(TakeoverError::Refused(
@@ -228,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_missing_right_on_all_topics_is_refused() {
+    fn rejects_only_a_user_without_describe_on_all_topics() {
         for (code, is_allowed) in [
             (Some(ErrorCode::INVALID_TOPIC_EXCEPTION), true),
             (Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), true),
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_listener_of_the_brokers_is_found_in_their_configs() {
+    fn finds_the_inter_broker_listener_in_the_broker_configs() {
         let map = "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,lower : \
                    sasl_ssl";
         // (name, protocol, advertised listeners; name, number, shared)

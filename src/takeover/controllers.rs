@@ -1,4 +1,6 @@
-//! Sends requests to the active controller, and finds it. Must not interpret the requests.
+//! Finds the active KRaft controller among the configured addresses, and sends it requests. A
+//! takeover needs this to register truemirror as a broker and to send heartbeats. The caller
+//! interprets the responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +22,12 @@ use super::error::TakeoverError;
 pub(super) struct Controllers {
     pub(super) addresses: Arc<[Address]>,
     pub(super) secured: Secured,
-    /// The commands for the brokers, with the principal of `secured`.
+    /// Builds the commands that error messages suggest, for the principal of `secured`.
     pub(super) tools: Tools,
     pub(super) client_id: Arc<str>,
     pub(super) timeout: Duration,
     pub(super) tasks: TaskTracker,
-    /// The connection to the controller that answered last.
+    /// The connection to the controller that responded last.
     pub(super) active: Option<Connection>,
 }
 

@@ -1,4 +1,6 @@
-//! The error of a takeover.
+//! The error of a takeover, in which truemirror briefly acts as a broker to truncate a log or skip
+//! offsets. It is either retriable or needs an operator. The constructors build the messages that
+//! several files share.
 
 use std::fmt::Display;
 
@@ -7,8 +9,8 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::reason_text;
 
-/// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it
-/// back to them.
+/// Why a takeover failed. Every partition is back with its real brokers, or `heal` returns it to
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeoverError {
     /// A retry may succeed.
@@ -60,7 +62,7 @@ impl TakeoverError {
         ))
     }
 
-    /// A log does not end where it was compared.
+    /// A log no longer ends where it did when it was compared.
     pub(super) fn moved(partition: &TopicPartition, end: i64, compared_end: i64) -> Self {
         Self::Passing(format!(
             "the log of {partition} ends at offset {end} and not at {compared_end} any more: \

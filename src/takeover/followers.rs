@@ -1,5 +1,6 @@
-//! The port that the real brokers fetch from while we lead their partitions. Must not know the
-//! content of a log.
+//! The port that the real brokers fetch from while truemirror leads their partitions in a takeover.
+//! It accepts their connections, and handles Fetch and ListOffsets requests from followers. `logs`
+//! decides what the responses contain.
 //!
 //! A client that comes here by mistake gets no response, so it goes to another broker.
 
@@ -38,8 +39,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The timestamps of ListOffsets for the end and for the start of a log.
 const ENDS: [i64; 2] = [-1, -2];
 
-/// Answers a follower that got OFFSET_OUT_OF_RANGE. After a jump the log is empty, so its end is
-/// its start.
+/// Responds to a follower that received OFFSET_OUT_OF_RANGE. After a jump to a later start offset
+/// the log is empty, so its end equals its start.
 fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplicaOffsetsResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
@@ -282,10 +283,10 @@ mod tests {
         }
     }
 
-    /// A consumer, and a follower of a leader that the controllers have given up, must go to
-    /// another broker.
+    /// A consumer must go to another broker, and so must a follower once the controllers may have
+    /// fenced us.
     #[tokio::test]
-    async fn consumers_get_no_response_and_followers_none_of_a_leader() {
+    async fn ignores_consumers_and_returns_not_leader_to_followers_without_heartbeats() {
         let (_sent, heartbeats) = watch::channel(None);
         let logs = Arc::new(Logs::new(heartbeats));
         let mut tasks = JoinSet::new();
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_learns_the_start_of_a_jump_only_after_its_fetch() {
+    async fn a_follower_can_list_the_new_log_start_only_after_an_out_of_range_fetch() {
         const START: i64 = 300_000_000_000;
         let logs = Arc::new(Logs::new(alive()));
         let mut tasks = JoinSet::new();
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_jump_begins_without_the_permit() {
+    async fn the_log_start_is_not_advanced_without_permission_to_write() {
         let logs = Arc::new(Logs::new(alive()));
         let mut tasks = JoinSet::new();
         let jump = load(Content::Jump { start: 9 }, &Arc::default(), &Arc::default());
@@ -341,7 +342,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_gets_chunks_with_our_epoch_until_the_permit_is_withdrawn() {
+    async fn a_follower_gets_batches_with_our_epoch_until_write_permission_is_withdrawn() {
         let logs = Arc::new(Logs::new(alive()));
         let mut tasks = JoinSet::new();
         let permit = Arc::new(AtomicBool::new(true));

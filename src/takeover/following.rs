@@ -1,5 +1,6 @@
-//! Fetches at the end of a log as a follower does, so that its leader takes us for in sync. Must
-//! not keep records.
+//! Before truemirror can be elected leader of a partition in a takeover, it must join the ISR. This
+//! file fetches at the end of the log as a follower does, so that the real leader considers it in
+//! sync. No records are stored.
 
 use std::time::Duration;
 
@@ -32,7 +33,8 @@ pub(super) enum FollowOutcome {
     AtEnd,
     /// The log has another end.
     Moved,
-    /// The leader refuses us: it leads no more, or does not know yet that we are a replica.
+    /// The broker rejects us: it is no longer the leader, or does not know yet that we are a
+    /// replica.
     Refused(ErrorCode),
 }
 

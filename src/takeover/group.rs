@@ -1,5 +1,8 @@
-//! Brings partitions through a takeover together: reads the metadata, takes the next steps, and
-//! repeats. Must not decide the steps: `domain::takeover` does.
+//! Drives a set of partitions through a takeover, in which truemirror acts as their leader to
+//! change their logs. It joins the replicas, catches up to enter the ISR, is elected, lets the
+//! followers truncate or fetch a *load* (a new start offset, or batches with holes), and hands the
+//! partitions back. The loop reads the metadata, takes the next steps that `domain::takeover`
+//! chooses, and repeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -22,28 +25,28 @@ use super::replicas::{Election, Replicas};
 use super::taken_partition::{TakenPartition, Task};
 use super::uploads::check_replica;
 
-/// The pause between two looks at the cluster.
+/// The pause between two polls of the cluster's metadata.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Replaces [`POLL_INTERVAL`] for loads, which take seconds and have many partitions.
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The longest time in which the real brokers are to get the partitions back.
+/// The timeout for returning the partitions to the real brokers.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
 /// The outcome of each partition.
 pub(super) type Outcomes = Vec<(TopicPartition, Result<(), TakeoverError>)>;
 
 /// What truemirror needs to lead partitions: its registration, the logs that followers see, and the
-/// permission to cut them.
+/// permission to truncate them.
 #[derive(Clone, Copy)]
 pub(super) struct Leadership<'a> {
     pub(super) broker: &'a Broker,
     pub(super) logs: &'a Logs,
     /// `None` for loads: each has its own permit.
     pub(super) permission: Option<Permission<'a>>,
-    /// Gets the metadata of all topics, from the first check after the request that gives the
-    /// partitions back.
+    /// Receives the metadata of all topics, from the first poll after the request that returns the
+    /// partitions.
     pub(super) all_topics: Option<&'a OnceLock<Arc<Metadata>>>,
 }
 
@@ -132,7 +135,7 @@ impl Cohort<'_> {
         outcomes
     }
 
-    /// Lets the followers cut the logs without tiered storage as soon as we lead them.
+    /// Lets the followers truncate the logs without tiered storage as soon as we lead them.
     fn open_untiered(&self) {
         let Some(Leadership { logs, .. }) = self.lead else {
             return;
@@ -159,7 +162,7 @@ impl Cohort<'_> {
         }
     }
 
-    /// Ends one load, and lets the others go on. Returns the error of any other task.
+    /// Fails one load, and lets the others continue. Returns the error if the task is not a load.
     fn fail(&mut self, key: LogKey, error: TakeoverError) -> Result<(), TakeoverError> {
         let logs = self.lead.map(|leadership| leadership.logs);
         match self.partitions.iter_mut().find(|taken| taken.key() == key) {
@@ -280,8 +283,8 @@ impl Cohort<'_> {
         true
     }
 
-    /// Lets the followers cut logs with tiered storage. Only a leader uploads, so a check after our
-    /// election cannot become outdated.
+    /// Lets the followers truncate logs with tiered storage. Only a leader uploads, so a check
+    /// after our election cannot become outdated.
     async fn open_tiered(&mut self, metadata: &Metadata) -> Result<(), TakeoverError> {
         let Some(Leadership { logs, .. }) = self.lead else {
             return Ok(());
@@ -327,8 +330,8 @@ impl Cohort<'_> {
         Ok(())
     }
 
-    /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing
-    /// gives its partitions back.
+    /// Ends the tasks that cannot continue. A broker that is out of sync ends all of them, because
+    /// its partitions can only be returned by fencing ourselves.
     fn check_steps(&mut self, steps: &[TakeoverStep]) -> Result<(), TakeoverError> {
         let has_running_task = self.has_running_task();
         let mut removed = Vec::new();
@@ -441,7 +444,7 @@ impl Cohort<'_> {
 
         match leadership.permission {
             Some(permission) => permission().await?,
-            // A load without its permit has an outcome.
+            // A load whose permit was withdrawn already has an outcome.
             None => {
                 let is_late = false;
                 partitions.retain(|(key, _)| leadership.logs.outcome(*key, is_late).is_none());

@@ -1,11 +1,11 @@
-//! Changes logs at the destination as only their leader can: removes their end, starts them at a
-//! later offset, or adds batches with holes. No client call does that, so truemirror registers as a
-//! broker for a moment, leads the partitions, and gives them back. Must not decide which records to
-//! remove or to add.
+//! Changes destination logs in ways that only their leader can: truncating them, starting them at a
+//! later offset (a *jump*), or appending batches with holes. The last two are called *loads*. No
+//! client API does this, so truemirror briefly registers as a broker, leads the partitions, and
+//! hands them back. The caller decides which records to remove or add.
 //!
-//! [`domain::takeover`](truemirror_domain::takeover) decides each step from what the cluster shows.
-//! So a process that was killed leaves nothing behind that [`Takeover::heal`] cannot give back, and
-//! nothing has to be remembered.
+//! [`domain::takeover`](truemirror_domain::takeover) derives each step from the cluster's metadata.
+//! So no state has to be stored, and [`Takeover::heal`] can return any partition that a killed
+//! process left behind.
 
 mod admission;
 mod broker;
@@ -58,7 +58,7 @@ pub use self::replicas::{Election, Replicas};
 use self::strays::{Leftovers, Strays};
 use self::taken_partition::TakenPartition;
 
-/// The number of partitions that are cut at the same time. The first partition is led alone.
+/// The number of partitions that are truncated at the same time. The first partition is led alone.
 const TOGETHER: usize = 8;
 
 /// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it
@@ -81,10 +81,10 @@ pub struct Cut {
     pub end: i64,
 }
 
-/// Says whether a cut is still wanted, and whether this process may still make it.
+/// Says whether a truncation is still wanted, and whether this process may still perform it.
 pub type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), TakeoverError>> + Sync);
 
-/// The permission of a caller that never withdraws a cut.
+/// The permission of a caller that never withdraws a truncation.
 pub const ALWAYS_PERMITTED: Permission<'static> = &|| Box::pin(ready(Ok(())));
 
 /// A load whose log was checked.
@@ -134,7 +134,7 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    /// Prepares takeovers of `cluster`. Connects to nobody.
+    /// Prepares takeovers of `cluster`. Opens no connection.
     pub fn new(
         cluster: Cluster,
         config: &config::Takeover,
@@ -151,8 +151,8 @@ impl Takeover {
         }
     }
 
-    /// The same takeovers through other connections to the cluster. Has a lock of its own, so it is
-    /// only for checks.
+    /// A copy that uses other connections to the cluster. It has its own lock, so use it only for
+    /// checks.
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
             cluster,
@@ -161,7 +161,7 @@ impl Takeover {
         }
     }
 
-    /// The same takeovers, which wait for those of `other`, and let them wait.
+    /// Shares the lock on the broker ID with `other`, so that their takeovers never overlap.
     pub fn sharing_broker_id(self, other: &Self) -> Self {
         Self {
             broker_id_lock: Arc::clone(&other.broker_id_lock),
@@ -212,13 +212,13 @@ impl Takeover {
         let cluster_info = self.cluster_info().await?;
         Admission::new(&self.config, &cluster_info.listener).await?;
 
-        // Empty requests need the same rights.
+        // Empty requests need the same permissions.
         self.replicas().first_pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
         self.strays().check_id().await
     }
 
-    /// Reads the settings of the brokers, and checks that the controllers would take us.
+    /// Reads the settings of the brokers, and checks that the controllers would accept us.
     async fn cluster_info(&self) -> Result<ClusterInfo, TakeoverError> {
         let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
         let mut controllers = self.controllers();
@@ -331,10 +331,10 @@ impl Takeover {
         Ok(topics)
     }
 
-    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then,
-    /// later ones are not. Without logs it only removes the registration that a killed process has
-    /// left. Asks for the `permission` before it joins the replicas of a partition, and again
-    /// before its election.
+    /// Truncates each of these logs. Stops at the first error, so earlier logs are truncated and
+    /// later ones are not. With no logs, it only removes the registration that a killed process has
+    /// left. Checks the `permission` before it joins the replicas of a partition, and again before
+    /// its election.
     ///
     /// # Errors
     /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
@@ -405,7 +405,8 @@ impl Takeover {
         let fenced = broker.change(BrokerState::Fenced).await;
         self.leave(&broker, &partitions, all_topics.get()).await;
 
-        // A wrong certificate or login that has kept all brokers out explains any other error.
+        // If a wrong certificate or wrong credentials kept all brokers out, that explains any other
+        // error.
         let cause = |error| admission.last_error().unwrap_or(error);
         let outcomes = outcomes.and_then(|outcomes| fenced.map(|()| outcomes));
         let outcomes = outcomes.map_err(cause)?.into_iter();
@@ -442,7 +443,8 @@ impl Takeover {
         }
     }
 
-    /// Moves the stray partitions, and unregisters. `own` are the partitions of this takeover.
+    /// Moves away new partitions that were placed on truemirror, and unregisters. `own` are the
+    /// partitions of this takeover.
     async fn leave(
         &self,
         broker: &Broker,

@@ -1,5 +1,7 @@
-//! The work of a takeover for one partition: a jump, or batches with holes. Must not know where the
-//! batches come from.
+//! Defines a *load*: what truemirror writes to a partition while it acts as its leader in a
+//! takeover. A load is either a *jump*, which empties the log and starts it at a later offset, or a
+//! stream of batches whose offsets may have holes. The caller supplies the batches in chunks, and
+//! this file validates them and sets their leader epoch.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
-/// The most partitions of a takeover.
+/// The maximum number of partitions in a takeover.
 pub const TAKEOVER_PARTITIONS: usize = 250;
 
 // Where a batch has its length, its leader epoch and the delta of its last offset
@@ -52,7 +54,7 @@ pub struct Load {
     pub content: Content,
     /// Is checked before the election, and before each jump or chunk.
     pub permit: Permit,
-    /// Gets the high watermark.
+    /// Receives the current high watermark.
     pub reached: Arc<AtomicI64>,
 }
 

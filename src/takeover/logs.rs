@@ -1,5 +1,10 @@
-//! The logs that truemirror leads, and the responses of their followers. Must not decide a
-//! response: `domain::takeover` does.
+//! Builds the Fetch responses for the real brokers, while truemirror leads their partitions in a
+//! takeover. It keeps an in-memory stand-in for each log. For a truncation, that log ends earlier
+//! than the followers' logs, so they truncate. For a *load*, it makes them restart at a later
+//! offset (a *jump*), or serves them *chunks* of batches that the caller feeds in.
+//!
+//! This file does the locking and the long polling. `domain::takeover` decides what each response
+//! says.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,10 +24,10 @@ use truemirror_wire::error_code::ErrorCode;
 use super::broker::{Heartbeats, is_alive};
 use super::load::{Chunk, Content, Load, Permit};
 
-/// The longest wait with a response (`replica.fetch.wait.max.ms`).
+/// The longest time that a response is delayed (`replica.fetch.wait.max.ms`).
 const LONG_POLL: Duration = Duration::from_millis(500);
 
-/// A partition by the id of its topic and by its index.
+/// Identifies a partition by topic ID and partition index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LogKey {
     pub(super) topic_id: TopicId,
@@ -34,7 +39,7 @@ enum Log {
     Loaded(Loaded),
 }
 
-/// The log of a [`Load`].
+/// The state of a partition that receives a [`Load`].
 struct Loaded {
     partition: TopicPartition,
     log: ServedLog<Bytes>,
@@ -43,7 +48,8 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// The log. Without the permit it begins no jump or chunk.
+    /// Returns the log, after checking that this process may still write. If it may not, the log
+    /// starts no further jump or chunk.
     fn permitted(&mut self) -> &mut ServedLog<Bytes> {
         if !(self.permit)() {
             self.log.finish(Unserved::Withdrawn);
@@ -52,7 +58,7 @@ impl Loaded {
     }
 }
 
-/// One partition of a Fetch request, and its response so far.
+/// One partition of a Fetch request, with the response prepared for it so far.
 struct Asked {
     key: LogKey,
     requested: FollowerRequest,
@@ -74,7 +80,7 @@ fn accepted(partition_index: i32, high_watermark: i64, records: Bytes) -> Partit
         partition_index,
         high_watermark,
         last_stable_offset: high_watermark,
-        // Followers never lower their log start to this.
+        // A follower never lowers its log start offset, so 0 has no effect.
         log_start_offset: 0,
         records: Some(records),
         ..PartitionData::default()
@@ -86,9 +92,10 @@ impl Asked {
         self.data = refused(self.key.partition, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
-    /// Returns true if the response must not wait.
+    /// Prepares the response for a truncated log. Returns true if it must be sent without waiting.
     fn answer_cut(&mut self, follower: BrokerId, log: &mut CutLog) -> bool {
-        // A cut log takes each call for a new request.
+        // The log treats each call as a new request, so do not ask it again during the same long
+        // poll.
         if self.data.error_code.is_none() {
             return false;
         }
@@ -108,7 +115,8 @@ impl Asked {
         response != FollowerResponse::NothingNew
     }
 
-    /// Returns true if the response must not wait. Takes the bytes of a chunk from `room`.
+    /// Prepares the response for a load. Returns true if it must be sent without waiting. `room` is
+    /// the number of bytes left in the response, and is reduced by the size of a chunk.
     fn answer_served(
         &mut self,
         follower: BrokerId,
@@ -135,18 +143,19 @@ impl Asked {
     }
 }
 
-/// The logs that followers may ask about.
+/// All logs that truemirror currently serves to followers.
 pub(super) struct Logs {
     logs: Mutex<HashMap<LogKey, Log>>,
-    /// Wakes the requests that wait.
+    /// Wakes the Fetch requests that are long polling.
     changed: Notify,
-    /// Wakes the feeds.
+    /// Wakes the `feed` calls that are waiting for a log to need another chunk.
     demanded: Notify,
     heartbeats: Heartbeats,
 }
 
 impl Logs {
-    /// Serves no log yet. Answers nobody unless the controllers take us for alive.
+    /// Starts without logs. Followers get NOT_LEADER_OR_FOLLOWER unless the `heartbeats` show that
+    /// the controllers consider us alive.
     pub(super) fn new(heartbeats: Heartbeats) -> Self {
         Self {
             logs: Mutex::default(),
@@ -176,13 +185,14 @@ impl Logs {
         }
     }
 
-    /// Serves a cut log as soon as we lead the partition.
+    /// Adds a truncated log, which is served as soon as we lead the partition.
     pub(super) fn open(&self, key: LogKey, log: CutLog) {
         self.logs().insert(key, Log::Cut(log));
         self.changed.notify_waiters();
     }
 
-    /// Serves a load to these replicas as soon as we lead the partition. Returns its chunks, for
+    /// Adds a load, which is served to these replicas as soon as we lead the partition. `followed`
+    /// is the epoch of the real leader. Returns the receiver of its chunks, if it has any, for
     /// [`Logs::feed`].
     pub(super) fn load(
         &self,
@@ -213,7 +223,7 @@ impl Logs {
         chunks
     }
 
-    /// Moves chunks into a log whenever it has room. Ends with the chunks, and at the latest when
+    /// Moves chunks into a log whenever it has room. Returns when there are no more chunks, or when
     /// the log is closed.
     pub(super) async fn feed(&self, key: LogKey, mut chunks: mpsc::Receiver<Chunk>) {
         loop {
@@ -243,7 +253,7 @@ impl Logs {
         }
     }
 
-    /// Serves the log no more.
+    /// Stops serving the log.
     pub(super) fn close(&self, key: LogKey) {
         match self.logs().get_mut(&key) {
             Some(Log::Cut(log)) => log.close(),
@@ -253,13 +263,13 @@ impl Logs {
         self.wake_all();
     }
 
-    /// True if the logs of all these brokers end where our cut log ends.
+    /// True if all these brokers have truncated their logs to our end offset.
     pub(super) fn is_cut_at(&self, key: LogKey, brokers: &[BrokerId]) -> bool {
         matches!(self.logs().get(&key), Some(Log::Cut(log)) if log.is_cut_at(brokers))
     }
 
-    /// The outcome of a load; `None` while it is served. If it `is_late`, it begins no further jump
-    /// or chunk.
+    /// The outcome of a load; `None` while it is still being served. If `is_late` is true, it
+    /// starts no further jump or chunk.
     pub(super) fn outcome(&self, key: LogKey, is_late: bool) -> Option<Result<(), Unserved>> {
         self.with_served(key, |log| {
             if is_late {
@@ -269,7 +279,7 @@ impl Logs {
         })?
     }
 
-    /// The offset at which this follower shall start its log again, if the partition jumps.
+    /// The offset at which this follower must restart its log, if the partition jumps.
     pub(super) fn start_for(
         &self,
         follower: BrokerId,
@@ -289,7 +299,8 @@ impl Logs {
         }
     }
 
-    /// The responses for all partitions of a request, in its order.
+    /// The responses for all partitions of a Fetch request, in request order. Waits until there is
+    /// something new to send, or the long poll ends.
     pub(super) async fn respond(
         &self,
         follower: BrokerId,
@@ -297,7 +308,7 @@ impl Logs {
     ) -> Vec<(TopicId, PartitionData)> {
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let deadline = Instant::now() + Duration::from_millis(wait).min(LONG_POLL);
-        // As with a real leader, the first chunk always fits.
+        // As with a real leader, the first chunk is returned even if it exceeds the limit.
         let room = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
 
         let mut asked = Vec::new();
@@ -322,7 +333,8 @@ impl Logs {
             if self.answer(follower, &mut asked, room) || Instant::now() >= deadline {
                 break;
             }
-            // A refusal would keep the follower away for a second. The log may open in a moment.
+            // After an error the follower would back off for a second, so wait: the log may be
+            // added in a moment.
             tokio::select! {
                 biased;
                 () = changed => {}
@@ -336,8 +348,8 @@ impl Logs {
         responses.collect()
     }
 
-    /// Tells the logs of loads where a follower is. That can open a gate, move a high watermark and
-    /// free a chunk.
+    /// Records a follower's fetch offsets for the loads. That can allow a load to start, advance a
+    /// high watermark, or free the memory of a chunk.
     fn note(&self, follower: BrokerId, partitions: &[Asked]) {
         let mut logs = self.logs();
         for asked in partitions {
@@ -351,7 +363,7 @@ impl Logs {
         self.wake_all();
     }
 
-    /// Updates the responses. Returns true if one of them must not wait.
+    /// Updates the prepared responses. Returns true if one of them must be sent without waiting.
     fn answer(&self, follower: BrokerId, partitions: &mut [Asked], mut room: usize) -> bool {
         let is_alive = is_alive(&self.heartbeats);
         let mut logs = self.logs();

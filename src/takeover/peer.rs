@@ -1,5 +1,6 @@
-//! Reads the requests of a real broker from its connection, and sends the responses. Must not
-//! interpret the requests.
+//! The framing of the Kafka protocol on a connection that a real broker opens to truemirror, while
+//! truemirror acts as a broker in a takeover. It reads requests and writes responses, with size
+//! limits and timeouts. The callers interpret the requests.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use truemirror_wire::schema::Request;
 /// The largest request. It names the partitions that we lead.
 const REQUEST_BYTES: usize = 1 << 20;
 
-/// The most memory to reserve before the bytes arrive.
+/// The maximum amount of memory to reserve before the bytes arrive.
 const RESERVED_BYTES: usize = 16 * 1024;
 
 /// The longest wait for the next request, and for a follower to take its response.
@@ -50,7 +51,7 @@ impl Peer {
         Ok((header, request))
     }
 
-    /// Answers the request with this header.
+    /// Responds to the request with this header.
     pub(super) async fn respond<R: Request>(
         &mut self,
         header: &RequestHeader,

@@ -1,5 +1,7 @@
-//! Asks brokers and controllers about takeovers before `[destination.takeover]` exists. Must not
-//! need a right: operators grant the rights after they have written the configuration.
+//! Probes the brokers and controllers while a configuration is being written, before
+//! `[destination.takeover]` exists: could truemirror join this cluster as a broker, and with which
+//! security settings? The probes must work without permissions, because operators grant those only
+//! after writing the configuration.
 
 use std::time::Duration;
 
@@ -81,7 +83,7 @@ pub enum Node {
     },
 }
 
-/// Connects and logs in. The errors are those of a first connection to a broker.
+/// Connects and authenticates. The errors are those of a first connection to a broker.
 #[truemirror_host::boxed]
 pub async fn probe_controller(
     address: &Address,

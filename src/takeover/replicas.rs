@@ -1,5 +1,6 @@
-//! The calls that change which brokers have a partition, and which one leads. Must not choose the
-//! brokers.
+//! Thin wrappers for the admin requests that reassign partitions, elect leaders, and list or
+//! unregister brokers. They are used for takeovers, in which truemirror briefly joins the cluster
+//! as a broker, and for raising leader epochs. The caller chooses the replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,8 +104,8 @@ impl Replicas<'_> {
             .map_err(|error| TakeoverError::retriable("the destination did not respond", &error))
     }
 
-    /// Gives each partition these replicas; `None` cancels a reassignment. Returns the partitions
-    /// for which the controller refuses.
+    /// Assigns these replicas to each partition; `None` cancels a reassignment. Returns the
+    /// partitions that the controller rejects.
     #[truemirror_host::boxed]
     pub async fn assign(
         &self,

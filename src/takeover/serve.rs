@@ -1,5 +1,7 @@
-//! A takeover: checks the logs of its loads, and leads those that are fit. Also gives back the
-//! partitions of a takeover that was killed. Must not decide which partitions get a takeover.
+//! The entry points for a takeover that writes to logs, in which truemirror briefly leads their
+//! partitions as a broker. Each partition gets a *load*: a later start offset, or batches with
+//! holes. This file checks that each partition is ready for its load, and serves those that are. It
+//! also cleans up after a takeover whose process was killed. The caller chooses the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_permitted_load_of_a_whole_partition_is_fit() {
+    fn a_load_needs_write_permission_a_leader_and_all_replicas_in_sync() {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
         for (is_permitted, id, replicas, isr, leader, words) in [
             (true, 1, &[1, 2][..], &[2, 1][..], Some(2), ""),

@@ -1,5 +1,6 @@
-//! Finds the partitions that have a replica on truemirror's broker id, and moves the strays among
-//! them to real brokers. Must not choose the brokers: `domain::takeover` does.
+//! During a takeover, truemirror is briefly registered as a broker. This file finds the partitions
+//! that have a replica on its broker ID, and moves the strays among them to real brokers, which
+//! `domain::takeover` chooses.
 //!
 //! A *stray* is a new partition that the controller has placed on truemirror, because truemirror
 //! was registered as a broker at that moment.
@@ -90,8 +91,9 @@ pub(super) struct Strays<'a> {
 }
 
 impl Strays<'_> {
-    /// Refuses a broker id that has replicas: they would belong to us. Accepts the replicas that
-    /// the fenced registration of a dead process has got, because [`Strays::evict`] moves them.
+    /// Rejects a broker ID that has replicas, because they would become ours. Accepts the replicas
+    /// that were placed on the fenced registration of a dead process, because [`Strays::evict`]
+    /// moves them.
     pub(super) async fn check_id(&self) -> Result<(), TakeoverError> {
         let us = self.us;
         let metadata = self.replicas.metadata(Topics::All).await?;
@@ -122,9 +124,9 @@ impl Strays<'_> {
         }
     }
 
-    /// Finds the remains of earlier registrations. Refuses the id of a real broker, also of a dead
-    /// one, whose registration the controllers would hand to us. Cannot tell whether the process of
-    /// a registration still lives: only an attempt to register shows that.
+    /// Finds the remains of earlier registrations. Rejects the ID of a real broker, even a dead
+    /// one, whose registration the controllers would hand to us. Cannot tell whether the process
+    /// behind a registration is still alive: only an attempt to register shows that.
     pub(super) async fn find_leftovers(&self, cordons: bool) -> Result<Leftovers, TakeoverError> {
         let us = self.us;
         let holder = self.replicas.holder(us, self.address).await?;
@@ -159,8 +161,8 @@ impl Strays<'_> {
             }
         }
 
-        // A hand-back that waits for a broker shows us last, like a stray partition. It ends by
-        // itself.
+        // A partition that is being handed back and waits for a broker lists us last, like a stray.
+        // That reassignment completes automatically.
         let reassigning = if strays.is_empty() {
             Vec::new()
         } else {

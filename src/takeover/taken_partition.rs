@@ -1,4 +1,7 @@
-//! One partition of a takeover: its task, its time limits and its outcome. Must not send requests.
+//! Tracks one partition during a takeover, in which truemirror briefly leads it as a broker. Its
+//! task is a truncation, a *load* (a later start offset, or batches with holes), or just returning
+//! it to its real brokers. This file keeps the task's timeouts, last step and outcome. `group`
+//! sends the requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +25,14 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 /// The longest time until a broker shows a change of replicas that the controller has accepted.
 const METADATA_LAG: Duration = Duration::from_secs(2);
 
-/// The longest time in which a log is to be cut. It usually takes half a second.
+/// The timeout for truncating a log. It usually takes half a second.
 const CUT_LIMIT: Duration = Duration::from_secs(10);
 
 /// After this time a load begins no further jump or chunk.
 const SERVE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Until this time the followers may complete a jump or a chunk that one of them has got. A broker
-/// empties its logs one after the other.
+/// Until this time the followers may complete a jump or a chunk that one of them has received. A
+/// broker empties its logs one after the other.
 const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
 /// One partition of a takeover.
@@ -59,7 +62,7 @@ pub(super) enum Task {
     Return,
 }
 
-/// A cut of one log.
+/// The truncation of one log.
 #[derive(Clone, Debug)]
 pub(super) struct PlannedCut {
     /// The log that the followers shall have.
@@ -67,8 +70,8 @@ pub(super) struct PlannedCut {
     /// The epoch of the real leader.
     pub(super) followed: LeaderEpoch,
     pub(super) cut: Cut,
-    /// The tiered storage whose uploads are still to be checked. The followers do not learn of the
-    /// cut until this is `Off`.
+    /// The tiered storage whose uploads still have to be checked. The followers do not learn of the
+    /// truncation until this is `Off`.
     pub(super) unchecked_tiering: Tiering,
 }
 
@@ -83,7 +86,8 @@ impl TakenPartition {
         }
     }
 
-    /// A log to cut. `last_epoch` belongs to the last record that stays, `followed` to the leader.
+    /// A log to truncate. `last_epoch` belongs to the last record that stays, `followed` to the
+    /// leader.
     pub(super) fn cut(
         cut: &Cut,
         last_epoch: Option<LeaderEpoch>,
@@ -162,7 +166,7 @@ impl TakenPartition {
         next(us, is_fenced, shown, aim)
     }
 
-    /// The outcome of the task, `elapsed` after its beginning; `None` while it goes on.
+    /// The outcome of the task, `elapsed` after its start; `None` while it is running.
     pub(super) fn task_outcome(
         &self,
         us: BrokerId,

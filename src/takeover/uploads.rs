@@ -1,5 +1,6 @@
-//! Asks brokers how much of a log is in tiered storage. Must not decide whether it can be cut:
-//! `domain::takeover` does.
+//! A log cannot be truncated once the records to remove are in tiered storage. This file reads
+//! whether topics use tiered storage, and asks brokers how much of a log has been uploaded.
+//! `domain::takeover` decides whether the truncation is possible.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 
-/// With this replica id, followers answer from their own logs.
+/// With this replica ID, followers respond from their own logs.
 const ANY_REPLICA: BrokerId = BrokerId(-2);
 
 /// How some topics use tiered storage.
@@ -66,7 +67,7 @@ pub(super) async fn tierings(
     Ok(Tierings(tierings.collect()))
 }
 
-/// Checks that one replica has the end of the log only in local segments. The broker answers only
+/// Checks that one replica has the tail of the log only in local segments. The broker responds only
 /// under this leader epoch.
 pub(super) async fn check_replica(
     cluster: &Cluster,
