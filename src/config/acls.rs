@@ -1,5 +1,5 @@
-//! The filter of ACLs in a configuration. Must not know where ACLs come from, nor how they are
-//! copied.
+//! Parses the setting `mirror.acls.include`, and decides whether its patterns select a given ACL
+//! for mirroring. Reading and copying the ACLs is the job of `sync::access`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ use super::{NamePatterns, PatternError, TopicFilter};
 /// the cluster resource, which belong to the administrators and brokers of one cluster.
 pub const APPLICATION_ACLS: &str = r#"["TOPIC", "GROUP", "TRANSACTIONAL_ID"]"#;
 
-/// Why a text is no pattern for ACLs.
+/// Why a string is not a valid ACL pattern.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AclPatternError {
     #[error("a field is empty, * matches everything")]
@@ -91,7 +91,8 @@ impl AclFilter {
             .any(|include| include.matches(rule, name))
     }
 
-    /// An ACL for all copies has the prefix alone as its name. At the source it has the name `*`.
+    /// With a topic prefix, the ACL that covers all mirrored topics is named after the prefix
+    /// alone. On the source, its name is `*`.
     fn name_at_source<'n>(&self, copy: &'n str) -> &'n str {
         match self.mirrored.prefix.at_source(copy) {
             "" => "*",

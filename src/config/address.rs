@@ -1,4 +1,4 @@
-//! Reads `host:port`. Must not resolve names.
+//! Parses and validates `host:port` addresses in the configuration. It does not resolve host names.
 
 use std::net::Ipv6Addr;
 use std::num::NonZeroU16;
@@ -7,13 +7,13 @@ use truemirror_domain::address::Address;
 
 use super::document::Section;
 
-/// A text that is not `host:port`.
+/// A string that is not a valid `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "found {found:?}, allowed: host:port, such as \"kafka-1.example.org:9092\" or \"[::1]:9092\""
 )]
 pub struct HostPortError {
-    /// The text.
+    /// The invalid string.
     pub found: String,
 }
 

@@ -1,5 +1,6 @@
-//! The difference between two configurations, and the tables that need a restart. Must not apply
-//! it.
+//! Compares the running configuration with a reloaded one: which mirrors were added, changed or
+//! removed, and which changed TOML tables only take effect after a restart. The caller applies the
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::{Config, Destination, Mirror};
 pub struct Changes {
     /// Names of new mirrors.
     pub added: Vec<String>,
-    /// Names of mirrors with other settings.
+    /// Names of mirrors whose settings changed.
     pub changed: Vec<String>,
     /// Names of removed mirrors.
     pub removed: Vec<String>,
@@ -59,7 +60,7 @@ impl Config {
     }
 
     fn tables_that_need_a_restart(&self, new: &Self) -> Vec<&'static str> {
-        // The pattern names every field, so that a new table does not compile without a decision.
+        // The pattern lists every field, so adding a table forces a decision here.
         let Self {
             destination,
             listener,
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_change_is_named_where_it_belongs() {
+    fn reports_added_changed_and_removed_mirrors_and_tables_that_need_a_restart() {
         let old = parse(&[HEAD.to_owned(), mirror("a", "x"), mirror("b", "x")]);
         assert_eq!(old.changes_to(&old), Changes::default());
         assert!(!old.changes_to(&old).touch_mirrors());

@@ -1,6 +1,8 @@
-//! Makes TLS and login of a Kafka client's properties file, in the spellings of Java and of
-//! librdkafka. Must not hold secrets: it keeps their places, so that a changed secret is read
-//! again.
+//! Derives TLS and SASL settings from a Kafka client's properties file. It accepts the setting
+//! names of both the Java client and librdkafka, and rejects security settings that truemirror does
+//! not support.
+//!
+//! The result holds no secrets, only their locations, so that a rotated secret can be reread.
 
 use std::path::Path;
 
@@ -18,8 +20,8 @@ use super::security::{
 
 const PROTOCOL: &str = "security.protocol";
 
-/// Beginnings of security keys without effect here: they tune Java, or belong to brokers or to
-/// Kerberos.
+/// Prefixes of security settings that have no effect here: they tune the Java client, or apply to
+/// brokers or Kerberos.
 const WITHOUT_EFFECT: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
     "jaas:awsDebugCreds",
@@ -53,7 +55,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "ssl.trustmanager.algorithm",
 ];
 
-/// The classes that get a token by client credentials: Kafka's, and Strimzi's.
+/// Kafka's and Strimzi's classes that obtain a token with the OAuth client credentials grant.
 const CLIENT_CREDENTIALS: &[&str] = &[
     "OAuthBearerLoginCallbackHandler",
     "JaasClientOauthLoginCallbackHandler",
@@ -61,7 +63,8 @@ const CLIENT_CREDENTIALS: &[&str] = &[
     "DefaultJwtRetriever",
 ];
 
-/// True if the file has a key of a Kafka client. No key of a security table has a dot.
+/// True if the file has a Kafka client setting. These contain a dot, unlike the settings of
+/// truemirror's own security table.
 pub(super) fn is_of_kafka(properties: &Properties) -> bool {
     let mut keys = properties.iter();
     keys.any(|(key, _)| is_name(key) && key.contains('.'))
@@ -91,8 +94,8 @@ pub fn properties_file_warning(file: &Path) -> Option<String> {
     })
 }
 
-/// TLS and login of `properties`, the content of `file`. `prefix` is empty, or a cluster alias of
-/// MirrorMaker 2 with its dot. Logs the keys that have no effect.
+/// Reads the TLS and SASL settings from `properties`, the content of `file`. `prefix` is empty, or
+/// a MirrorMaker 2 cluster alias followed by a dot. Logs the settings that have no effect.
 pub(super) fn read(
     file: &Path,
     properties: &Properties,
@@ -131,7 +134,7 @@ pub(super) fn read(
     Ok(security)
 }
 
-/// Refuses the settings that are left and would change this security. Returns the others.
+/// Rejects the unread settings that would affect `security`. Returns the other unread settings.
 fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<String> {
     const UNSUPPORTED: &str = "affects TLS or authentication, but truemirror does not support it; \
                                remove it, or use the security section instead of the file";
@@ -208,7 +211,8 @@ fn read_protocol(settings: &mut Settings<'_>) -> Protocol {
     }
 }
 
-/// The remedy if `key` looks like the protocol. Without it such a file would mean PLAINTEXT.
+/// The remedy if `key` looks like a variant of `security.protocol`. Otherwise such a file would
+/// silently mean PLAINTEXT.
 fn protocol_remedy(key: &str) -> Option<String> {
     let dotted = key.to_ascii_lowercase().replace(['_', '-'], ".");
     let is_alike = dotted == "protocol" || dotted.ends_with(PROTOCOL);
@@ -248,10 +252,10 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
         &["true"],
     );
 
-    // An empty path would mean the authorities of the system.
+    // An empty path would fall back to the system's CAs.
     settings.refuse_empty("ssl.truststore.location", "the path of a trust store");
 
-    // Java switches the check off by an empty value, librdkafka by "none".
+    // Java disables host name verification with an empty value, and librdkafka with "none".
     let verify_hostname = !settings.has(HOST_NAMES)
         || take_one_of(settings, &[HOST_NAMES], &["https", "none"]).as_deref() == Some("https");
     ClientTls {
@@ -262,7 +266,7 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
     }
 }
 
-/// TLS 1.3 is offered in any case, and no version before 1.2.
+/// Whether to offer TLS 1.2. TLS 1.3 is always offered, and versions before 1.2 never are.
 fn enables_tls_1_2(settings: &mut Settings<'_>) -> bool {
     let Some(versions) = settings.take(&["ssl.enabled.protocols"]) else {
         return true;
@@ -275,8 +279,8 @@ fn enables_tls_1_2(settings: &mut Settings<'_>) -> bool {
     has("TLSv1.2")
 }
 
-/// The trusted certificates. Java's keys begin with one of `starts`, those of librdkafka with
-/// `stem`.
+/// The location of the trusted certificates. Java's settings begin with one of `starts`, and
+/// librdkafka's with `stem`.
 fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Option<Location> {
     let mut take = |java: &str, librdkafka: Option<&str>| {
         let names = starts
@@ -288,7 +292,7 @@ fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Optio
         let names: Vec<_> = names.iter().map(String::as_str).collect();
         settings.take(&names)
     };
-    // With "probe" librdkafka looks for the authorities of the system.
+    // "probe" tells librdkafka to use the system's CAs.
     let file = take("location", Some("location")).filter(|file| file.text.as_str() != "probe");
     let pem = take("certificates", Some("pem"));
     let password = take("password", None);
@@ -297,7 +301,7 @@ fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Optio
     file_or_pem(settings, file, password, pem)
 }
 
-/// The content of a store says which of these types it has.
+/// Only validates the declared type. The actual type is detected from the store's content.
 fn check_store_type(settings: &mut Settings<'_>, kind: Option<Setting>) {
     let is_known = |kind: &Setting| {
         matches!(
@@ -310,7 +314,7 @@ fn check_store_type(settings: &mut Settings<'_>, kind: Option<Setting>) {
     }
 }
 
-/// The place of a file with its password, or of PEM inside the properties file.
+/// The location of either a file with its password, or PEM text inside the properties file.
 fn file_or_pem(
     settings: &mut Settings<'_>,
     file: Option<Setting>,
@@ -325,7 +329,7 @@ fn file_or_pem(
         settings.refuse_both(&file, pem);
     }
 
-    // Later errors show the path, and a stray backslash joins it with the secret of the next line.
+    // Later errors print the path, and a stray backslash would append the next line's secret to it.
     let has = |part: &str| file.text.contains(part);
     let has_setting = has("=") && ["ssl.", "sasl.", "password"].into_iter().any(has);
     if has_setting || has("-----BEGIN") || has("\0") {
@@ -382,8 +386,8 @@ fn read_identity(settings: &mut Settings<'_>) -> Option<Identity> {
 /// The login module of Kerberos.
 const KERBEROS: &str = "Krb5LoginModule";
 
-/// The name of a Java class without its package. Products ship Kafka's classes in packages of their
-/// own.
+/// The name of a Java class without its package. Vendors ship Kafka's classes in their own
+/// packages.
 fn class_name(class: &str) -> &str {
     class.rsplit('.').next().unwrap_or(class)
 }
@@ -392,7 +396,8 @@ fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
     const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI or AWS_MSK_IAM";
 
     let Some(mechanism) = settings.take(&["sasl.mechanism", "sasl.mechanisms"]) else {
-        // Kerberos is Kafka's default, but only a sign of it tells that the key is not forgotten.
+        // Kerberos is Kafka's default mechanism. Assume it only if another setting points to it,
+        // because the mechanism may simply have been forgotten.
         if !take_kerberos_module(settings) && !settings.has("sasl.kerberos.keytab") {
             settings.report_missing(
                 "sasl.mechanism",
@@ -412,7 +417,7 @@ fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
         "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
         "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),
         "OAUTHBEARER" => read_oauth(settings, TokenIssuer::Endpoint).map(Sasl::OauthBearer),
-        // Amazon MSK takes the same signature as a token.
+        // Amazon MSK accepts the same signature as an OAUTHBEARER token.
         "AWS_MSK_IAM" => read_oauth(settings, TokenIssuer::Aws).map(Sasl::OauthBearer),
         _ => {
             settings.refuse_value(&mechanism, ALLOWED);
@@ -421,7 +426,7 @@ fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
     }
 }
 
-/// Takes `sasl.jaas.config`. If it has the login module of Kerberos, makes settings of its options
+/// Takes `sasl.jaas.config`. If it names the Kerberos login module, adds its options as settings
 /// and returns true.
 fn take_kerberos_module(settings: &mut Settings<'_>) -> bool {
     let Some(setting) = settings.take(&["sasl.jaas.config"]) else {
@@ -437,7 +442,7 @@ fn take_kerberos_module(settings: &mut Settings<'_>) -> bool {
     }
 }
 
-/// Makes settings of the options in `sasl.jaas.config`. Its login module must be one of `modules`.
+/// Adds the options in `sasl.jaas.config` as settings. Its login module must be one of `modules`.
 fn read_jaas(settings: &mut Settings<'_>, modules: &[&str]) {
     let Some(setting) = settings.take(&["sasl.jaas.config"]) else {
         return;
@@ -481,7 +486,7 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
     })
 }
 
-/// Who makes the tokens of a client.
+/// Who issues a client's tokens.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TokenIssuer {
     Endpoint,
@@ -506,8 +511,8 @@ fn read_oauth(settings: &mut Settings<'_>, issuer: TokenIssuer) -> Option<Oauth>
     })
 }
 
-/// The issuer that the Java classes stand for; Amazon wins over Google. `None` if a class is not
-/// supported.
+/// The issuer that the configured Java classes imply. AWS takes precedence over Google. `None` if a
+/// class is not supported.
 fn read_issuer(settings: &mut Settings<'_>, mut issuer: TokenIssuer) -> Option<TokenIssuer> {
     const CLASS_KEYS: [&str; 3] = [
         "sasl.login.callback.handler.class",
@@ -657,8 +662,8 @@ mod tests {
     const OAUTH: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n";
     const TLS: &str = "security.protocol=SSL\n";
 
-    /// The security in a few words. A place is a file, `FILE+KEY` for a store with a password, or
-    /// `<KEY>`.
+    /// A short summary of the parsed settings. A location is shown as a file, as `FILE+KEY` for a
+    /// store with a password, or as `<KEY>`.
     fn summary(text: &str, prefix: &str) -> Result<String, String> {
         fn of_property(property: &Property) -> String {
             format!("<{}>", property.option.as_ref().unwrap_or(&property.key))
@@ -715,7 +720,7 @@ mod tests {
     }
 
     #[test]
-    fn the_spellings_of_java_and_librdkafka_are_understood() {
+    fn accepts_the_setting_names_of_java_and_librdkafka() {
         for (start, text, wanted) in [
             (
                 "",
@@ -783,7 +788,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_cannot_be_kept_is_one_fault_with_its_key_and_no_secret() {
+    fn an_unsupported_setting_gives_one_error_that_names_it_and_shows_no_secret() {
         let sasl = "security.protocol=SASL_SSL\n";
         for (start, text, wanted) in [
             ("", "security.protocol=TLS", "security.protocol: found TLS"),
@@ -885,7 +890,7 @@ mod tests {
     }
 
     #[test]
-    fn the_classes_of_amazon_and_google_name_their_cloud() {
+    fn the_aws_and_google_callback_classes_select_their_cloud_provider() {
         let with_role = CloudProvider::Aws(AwsLogin {
             region: None,
             profile: Some("eu".to_owned()),
@@ -935,7 +940,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_of_mirrormaker_cannot_switch_off_the_check_of_host_names() {
+    fn rejects_disabling_host_name_verification_for_only_one_mirrormaker_client() {
         let line = |client: &str| format!("a.{client}.{HOST_NAMES}=\n");
         let one = format!("{TLS}{}", line("producer"));
         let said = summary(&one, "a.").unwrap_err();
@@ -945,7 +950,7 @@ mod tests {
     }
 
     #[test]
-    fn stray_lines_are_counted_and_not_shown() {
+    fn stray_lines_are_counted_but_not_logged() {
         let text =
             "acks=all\nclient.id=x\nMIGHAgEAMBMG==\nhunter2\n\"hunter.2\";\n-----END KEY-----";
         let properties = Properties::parse(text.as_bytes()).unwrap();
@@ -955,7 +960,7 @@ mod tests {
     }
 
     #[test]
-    fn an_audience_is_sent() {
+    fn the_oauth_audience_is_part_of_the_token_request() {
         let properties = Properties::parse(include_bytes!(
             "../../tests/data/imports/client-audience.properties"
         ))

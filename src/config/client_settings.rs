@@ -1,6 +1,8 @@
-//! The settings of one Kafka client in a properties file: selects the settings, returns each
-//! setting once, and lists the unread settings. Must not know the meaning of a setting, nor show
-//! text that may be a secret.
+//! Tracks which settings in a Kafka client's properties file have been read. `client_properties`
+//! takes each setting that it understands, so any that remain can be reported as unsupported. In a
+//! MirrorMaker 2 file, only the settings of one cluster alias are selected.
+//!
+//! Error messages never include text that could be a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,10 +13,10 @@ use super::document::ConfigError;
 use super::location::{Location, Property, SecretSource};
 use super::properties::Properties;
 
-/// In front of the name of a setting that is an option of the login module.
+/// The prefix that marks a setting as an option of the JAAS login module.
 pub(super) const OPTION: &str = "jaas:";
 
-/// The key that can switch off the check of host names.
+/// The setting that can disable host name verification.
 pub(super) const HOST_NAMES: &str = "ssl.endpoint.identification.algorithm";
 
 /// The clients of MirrorMaker 2, as they appear in its keys.
@@ -27,29 +29,29 @@ pub(super) struct Setting {
 }
 
 impl Setting {
-    /// The place where a certificate or a key can be read again.
+    /// The location from which a certificate or a key can be reread.
     pub(super) fn into_location(self) -> Location {
         Location::Property(self.origin)
     }
 
-    /// The place where a secret can be read again.
+    /// The location from which a secret can be reread.
     pub(super) fn into_secret(self) -> SecretSource {
         SecretSource::Property(self.origin)
     }
 }
 
-/// The settings that nobody has taken yet, and the faults so far.
+/// The settings that have not been taken yet, and the errors so far.
 pub(super) struct Settings<'p> {
     file: &'p Path,
     properties: &'p Properties,
     prefix: &'p str,
     left: BTreeMap<String, Property>,
-    /// The login of the security table, which wins over that of the file.
+    /// The credentials from the TOML security table, which override those in the properties file.
     pub(crate) login: Option<crate::Login>,
     pub(super) faults: Vec<ConfigError>,
 }
 
-/// True for a key that concerns TLS or the login.
+/// True for a setting that affects TLS or authentication.
 pub fn is_security_key(key: &str) -> bool {
     const STARTS: [&str; 6] = [
         "security.",
@@ -62,8 +64,8 @@ pub fn is_security_key(key: &str) -> bool {
     STARTS.iter().any(|start| key.starts_with(start))
 }
 
-/// True if `text` has only characters of keys and class names. Other text can be a secret on a line
-/// that lost its backslash.
+/// True if `text` has only characters that occur in setting and class names. Any other text could
+/// be part of a secret whose previous line lost its trailing backslash.
 pub(super) fn is_name(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-,>".contains(c);
     text.len() <= 200 && text.chars().all(is_allowed)
@@ -167,12 +169,12 @@ impl<'p> Settings<'p> {
         self.select(name, first);
     }
 
-    /// True if the file has the setting, even an empty one, and nobody has taken it.
+    /// True if the file has the setting, even with an empty value, and it has not been taken.
     pub(super) fn has(&self, name: &str) -> bool {
         self.left.contains_key(name)
     }
 
-    /// Takes a setting that has several spellings. An empty value counts as no value.
+    /// Takes a setting that has several alternative names. An empty value counts as no value.
     pub(super) fn take(&mut self, names: &[&str]) -> Option<Setting> {
         let mut setting: Option<Setting> = None;
         for name in names {
@@ -190,10 +192,10 @@ impl<'p> Settings<'p> {
         setting
     }
 
-    /// Takes a setting that must be there. The first name stands in the fault.
+    /// Takes a required setting. If it is missing, the error uses the first name.
     pub(super) fn require(&mut self, names: &[&str], remedy: &str) -> Option<Setting> {
         let setting = self.take(names);
-        // An earlier fault can be the cause.
+        // An earlier error may be the cause.
         if setting.is_none() && self.faults.is_empty() {
             let name = names.first().copied().unwrap_or_default();
             self.report_missing(name, remedy);
@@ -201,7 +203,7 @@ impl<'p> Settings<'p> {
         setting
     }
 
-    /// Makes a setting of each option of the login module in `jaas`.
+    /// Adds each option of the login module in `jaas` as a setting.
     pub(super) fn add_options(&mut self, jaas: &Setting, options: impl Iterator<Item = String>) {
         for option in options {
             let name = format!("{OPTION}{option}");
@@ -213,12 +215,12 @@ impl<'p> Settings<'p> {
         }
     }
 
-    /// The names of the settings that nobody has taken.
+    /// The names of the settings that have not been taken.
     pub(super) fn left(&self) -> Vec<String> {
         self.left.keys().cloned().collect()
     }
 
-    /// Records a fault with the value of a setting that is no secret.
+    /// Records an error that quotes the value. The setting must not be a secret.
     pub(super) fn refuse_value(&mut self, setting: &Setting, allowed: &str) {
         let text = setting.text.as_str();
         let unquoted = text.trim_matches(['"', '\'']);
@@ -232,7 +234,8 @@ impl<'p> Settings<'p> {
         self.refuse(setting, &format!("found {found}, allowed: {allowed}"));
     }
 
-    /// Records a fault if the setting is there and empty, such as by an empty variable.
+    /// Records an error if the setting is present but empty, for example because a variable is
+    /// empty.
     pub(super) fn refuse_empty(&mut self, name: &str, allowed: &str) {
         if let Some(mut origin) = self.left.get(name).cloned()
             && origin
@@ -243,14 +246,14 @@ impl<'p> Settings<'p> {
         }
     }
 
-    /// Records that two settings exclude each other.
+    /// Records that two settings are mutually exclusive.
     pub(super) fn refuse_both(&mut self, first: &Setting, second: &Setting) {
         let first = first.origin.name();
         let message = format!("{first} is also set, allowed: only one of the two");
         self.refuse(second, &message);
     }
 
-    /// Records a fault of a setting.
+    /// Records an error for a setting.
     pub(super) fn refuse(&mut self, setting: &Setting, message: &str) {
         self.report(setting.origin.name(), message);
     }

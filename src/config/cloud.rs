@@ -1,9 +1,9 @@
-//! The keys of a login with the identity of a cloud: `oauth_provider` and `aws_*`. Must not read
-//! credentials or the environment.
+//! Parses the settings for authenticating with a cloud identity (Amazon MSK IAM or Google Cloud):
+//! `oauth_provider` and `aws_*`. It reads neither credentials nor the environment.
 
 use super::document::Section;
 
-/// A cloud whose identities can log in at its Kafka service.
+/// A cloud provider whose identities can authenticate to its managed Kafka service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloudProvider {
     /// Amazon MSK with IAM.
@@ -12,7 +12,7 @@ pub enum CloudProvider {
     Google,
 }
 
-/// The settings of a login at Amazon MSK.
+/// The settings for authenticating to Amazon MSK.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AwsLogin {
     /// The region of the cluster. Default: the region in the broker's host name, else that of the
@@ -22,9 +22,9 @@ pub struct AwsLogin {
     pub profile: Option<String>,
     /// A role to assume with these credentials.
     pub role_arn: Option<String>,
-    /// The name of the session of this role.
+    /// The session name for the assumed role.
     pub role_session_name: Option<String>,
-    /// The external id that the role demands.
+    /// The external ID that the role requires.
     pub role_external_id: Option<String>,
     /// The region of the Security Token Service. Default: that of the cluster.
     pub sts_region: Option<String>,
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_is_an_origin_of_tokens() {
+    fn parses_the_aws_and_google_providers_as_token_sources() {
         assert_eq!(read("oauth_provider = 'google'"), Ok(CloudProvider::Google));
         let plain = CloudProvider::Aws(AwsLogin::default());
         assert_eq!(read("oauth_provider = 'aws'"), Ok(plain));
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_keys_of_a_provider_are_refused_by_name() {
+    fn invalid_provider_settings_are_rejected_with_a_specific_error() {
         for (keys, wanted) in [
             ("oauth_provider = 'azure'", "allowed: \"aws\" or \"google\""),
             (

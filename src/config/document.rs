@@ -1,9 +1,9 @@
-//! Reads typed values from a TOML document and records every error with its position. Must not know
-//! keys or defaults.
+//! Reads typed values from a TOML document and records every error with its position. The names and
+//! defaults of the settings come from the callers.
 //!
 //! serde stops at the first error, but an operator wants to see all errors at once. So a
-//! [`Section`] always returns a value: for a bad value it records the fault and returns the
-//! default.
+//! [`Section`] (one TOML table) always returns a value: for an invalid value it records an error
+//! and returns the default.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ use super::variables::variable_remedy;
 pub struct ConfigError {
     /// Path of the file.
     pub file: String,
-    /// Line and column, both from 1, if known.
+    /// Line and column, both 1-based, if known.
     pub place: Option<(usize, usize)>,
-    /// The key with its tables in front of it, such as `mirror.fetch.max_wait`; empty for the file
-    /// as a whole.
+    /// The full dotted key, such as `mirror.fetch.max_wait`. Empty if the error concerns the whole
+    /// file.
     pub key: String,
     /// The found value and the allowed values.
     pub message: String,
@@ -44,10 +44,10 @@ impl fmt::Display for ConfigError {
     }
 }
 
-/// All faults of a configuration file, in the order of the file; never empty.
+/// All errors of a configuration file, in file order. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors {
-    /// The faults.
+    /// The errors.
     pub faults: Vec<ConfigError>,
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for ConfigErrors {
 }
 
 impl ConfigErrors {
-    /// A single fault of the file as a whole.
+    /// A single error that concerns the whole file.
     #[doc(hidden)]
     pub fn whole_file(file: &str, message: String) -> Self {
         Self {
@@ -73,22 +73,22 @@ impl ConfigErrors {
     }
 }
 
-/// The values that a key takes.
+/// The type of value that a setting accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyType {
     Table,
     Text,
-    /// A list of texts, or one text.
+    /// A list of strings, or a single string.
     Texts,
     Flag,
     Integer,
     Duration,
     Size,
-    /// Each choice as it is written in the file, a text with its quotes.
+    /// Each choice as it is written in the file, so a string includes its quotes.
     Choice(Vec<String>),
 }
 
-/// The text of a file and its faults so far.
+/// The text of a file and the errors found so far.
 #[derive(Debug)]
 pub(super) struct Document<'t> {
     file: &'t str,
@@ -98,7 +98,7 @@ pub(super) struct Document<'t> {
 }
 
 impl<'t> Document<'t> {
-    /// The document and its root table. A syntax error ends the reading.
+    /// Parses the document and returns it with its root table. Parsing stops at a syntax error.
     pub(super) fn parse(
         file: &'t str,
         text: &'t str,
@@ -141,7 +141,7 @@ impl<'t> Document<'t> {
         }
     }
 
-    /// Records a fault at byte `at`.
+    /// Records an error at byte `at`.
     pub(super) fn report(&self, at: usize, key: String, message: String) {
         let error = ConfigError {
             file: self.file.to_owned(),
@@ -152,7 +152,7 @@ impl<'t> Document<'t> {
         self.faults.borrow_mut().push((at, error));
     }
 
-    /// All faults in the order of the file.
+    /// All errors in file order.
     pub(super) fn into_errors(self) -> Vec<ConfigError> {
         let mut faults = self.faults.into_inner();
         faults.sort_by_key(|(at, _)| *at);
@@ -185,7 +185,7 @@ impl<'t> Document<'t> {
     }
 }
 
-/// A text of the file and its place.
+/// A string value and its byte position in the file.
 #[derive(Clone, Debug)]
 pub(super) struct Text {
     pub(super) text: String,
@@ -193,7 +193,7 @@ pub(super) struct Text {
 }
 
 impl Text {
-    /// The parts that are not empty, at the place of the whole text.
+    /// The non-empty parts, each with the position of the whole string.
     fn parts<'p>(&self, parts: impl Iterator<Item = &'p str>) -> Vec<Self> {
         let parts = parts.filter(|part| !part.is_empty());
         let parts = parts.map(|part| Self {
@@ -213,7 +213,7 @@ pub(super) struct Section<'d> {
     table: Option<&'d DeTable<'d>>,
     /// The keys that were asked for. Each other key of the table is unknown.
     known: RefCell<Vec<&'static str>>,
-    /// One fault explains the whole table, so missing and unknown keys are not reported.
+    /// True if one error explains the whole table, so missing and unknown keys are not reported.
     is_muted: Cell<bool>,
 }
 
@@ -301,7 +301,7 @@ impl<'d> Section<'d> {
         self.table.is_some()
     }
 
-    /// Records a fault if `key` is missing.
+    /// Records an error if `key` is missing.
     pub(super) fn require(&self, key: &str, example: &str) {
         if !self.has(key) && !self.is_muted.get() {
             let message = format!("is missing; it must be set, such as {key} = {example}");
@@ -316,7 +316,7 @@ impl<'d> Section<'d> {
             .is_some_and(|array| array.is_empty())
     }
 
-    /// The value of `key`, if it is one text.
+    /// The value of `key`, if it is a single string.
     fn one_text(&self, key: &'static str) -> Option<Text> {
         let value = self.value(key, KeyType::Texts)?;
         Some(Text {
@@ -325,7 +325,7 @@ impl<'d> Section<'d> {
         })
     }
 
-    /// A program and its arguments: a list of texts, or one text with spaces between the words.
+    /// A program and its arguments: a list of strings, or a single string that is split at spaces.
     pub(super) fn words(&self, key: &'static str) -> Vec<Text> {
         const SHELL_CHARACTERS: [char; 10] = ['"', '\'', '\\', '|', '<', '>', ';', '&', '`', '$'];
         let Some(line) = self.one_text(key) else {
@@ -340,7 +340,7 @@ impl<'d> Section<'d> {
         line.parts(line.text.split_whitespace())
     }
 
-    /// The text of `key`, or `default`.
+    /// The string value of `key`, or `default`.
     pub(super) fn text(&self, key: &'static str, default: &str) -> Text {
         self.optional_text(key).unwrap_or_else(|| Text {
             text: default.to_owned(),
@@ -348,7 +348,7 @@ impl<'d> Section<'d> {
         })
     }
 
-    /// The text of `key`, if the key exists.
+    /// The string value of `key`, if the key exists.
     pub(super) fn optional_text(&self, key: &'static str) -> Option<Text> {
         let value = self.value(key, KeyType::Text)?;
         match value.get_ref().as_str() {
@@ -364,13 +364,13 @@ impl<'d> Section<'d> {
         None
     }
 
-    /// The text of the required `key`.
+    /// The string value of the required `key`.
     pub(super) fn required_text(&self, key: &'static str, example: &str) -> Option<Text> {
         self.require(key, example);
         self.optional_text(key)
     }
 
-    /// The list of texts `key`, or `default`. One text is a list with commas.
+    /// The list of strings in `key`, or `default`. A single string is split at commas.
     pub(super) fn texts(&self, key: &'static str, default: &[&str]) -> Vec<Text> {
         if let Some(list) = self.one_text(key) {
             return list.parts(split_list(&list.text));
@@ -403,7 +403,7 @@ impl<'d> Section<'d> {
         texts
     }
 
-    /// The list of texts of the required `key`. It must not be empty.
+    /// The list of strings in the required `key`. It must not be empty.
     pub(super) fn required_texts(&self, key: &'static str, example: &str) -> Vec<Text> {
         self.require(key, example);
         let texts = self.texts(key, &[]);
@@ -448,7 +448,7 @@ impl<'d> Section<'d> {
         duration.unwrap_or(default)
     }
 
-    /// The same, but zero is allowed.
+    /// Like `duration`, but zero is allowed.
     pub(super) fn duration_from_zero(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str = "a duration in quotes from \"0s\" to \"24days\", such as \"10s\"";
         let duration = self.parsed(key, KeyType::Duration, ALLOWED, |value| {
@@ -482,7 +482,7 @@ impl<'d> Section<'d> {
     /// A number of bytes above zero, or `default`; for memory of this process.
     pub(super) fn memory(&self, key: &'static str, default: usize) -> usize {
         const ALLOWED: &str = "a size in quotes from \"1B\" to \"1PiB\", such as \"48MiB\"";
-        // More than 1 PiB is a typing error, or an overflow in the parser.
+        // More than 1 PiB is a typo, or an overflow in the parser.
         let bytes = self.parsed(key, KeyType::Size, ALLOWED, |value| {
             within(size_bytes(value)?, 1..=1 << 50)
         });
@@ -506,7 +506,7 @@ impl<'d> Section<'d> {
         chosen.map_or(default, |(_, choice)| *choice)
     }
 
-    /// The value of `key`, if the key exists. Records a fault if `parse` refuses the value.
+    /// The value of `key`, if the key exists. Records an error if `parse` rejects the value.
     fn parsed<T>(
         &self,
         key: &'static str,
@@ -522,7 +522,7 @@ impl<'d> Section<'d> {
         parsed
     }
 
-    /// Records a fault of `key` at byte `at`.
+    /// Records an error for `key` at byte `at`.
     pub(super) fn report(&self, key: &str, at: usize, message: &str) {
         let span = self.lookup(key).map(Spanned::span);
         let written = span.and_then(|span| self.document.text.get(span));
@@ -533,14 +533,14 @@ impl<'d> Section<'d> {
         self.document.report(at, self.key(key), message);
     }
 
-    /// Records a fault of `key` at its value, or at the table if the default causes the fault.
+    /// Records an error for `key` at its value, or at the table if the default value is the cause.
     pub(super) fn report_at_value(&self, key: &str, message: &str) {
         let at = self.lookup(key).map_or(self.at, |value| value.span().start);
         self.report(key, at, message);
     }
 
-    /// Records `message` for each key that nobody has read yet, in place of the message for an
-    /// unknown key.
+    /// Records `message` for each key that has not been read yet, instead of the usual message for
+    /// an unknown key.
     pub(super) fn refuse_others(&self, message: &str) {
         let Some(table) = self.table else { return };
 
@@ -631,7 +631,7 @@ fn size_bytes(value: &DeValue<'_>) -> Option<u64> {
     }
 }
 
-/// A text with its quotes, or a plain number: `1` and `"1"` are different choices.
+/// A string with its quotes, or a plain number: `1` and `"1"` are different choices.
 fn as_choice_name(value: &DeValue<'_>) -> Option<String> {
     match value.as_str() {
         Some(text) => Some(format!("\"{text}\"")),
@@ -656,7 +656,8 @@ fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
         .map(|(_, name)| name)
 }
 
-/// Names a character that comes along when a line is copied from a web page or a document.
+/// A hint about a look-alike character, as it appears when a line is pasted from a web page or a
+/// document.
 fn look_alike_hint(line: &str) -> Option<String> {
     line.chars().find_map(|character| {
         let name = match character {
@@ -673,7 +674,8 @@ fn look_alike_hint(line: &str) -> Option<String> {
     })
 }
 
-/// Shortens a message that quotes a huge value. Its cause and its remedy are at its ends.
+/// Shortens a message that quotes a huge value. It keeps both ends, which have the cause and the
+/// remedy.
 fn without_middle(text: String) -> String {
     const KEPT_AT_EACH_END: usize = 500;
 

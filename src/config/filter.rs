@@ -1,4 +1,6 @@
-//! Filters names with regular expressions for whole names. Must not know where the names come from.
+//! The include and exclude filters for topic, group and config names. Each pattern is a regular
+//! expression that must match the whole name. A configuration can list thousands of plain names, so
+//! simple patterns are matched by binary search instead of being compiled.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +10,7 @@ use regex_syntax::ast::ErrorKind;
 use regex_syntax::ast::parse::Parser;
 use truemirror_domain::topics::prefix::TopicPrefix;
 
-/// A pattern that is no regular expression. Its text is one line.
+/// An invalid regular expression. The error message fits on one line.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{}{hint}", cause_of(.error))]
 pub struct PatternError {
@@ -31,11 +33,11 @@ struct Compiled {
     regexes: Vec<(Arc<str>, Regex)>,
 }
 
-/// A pattern of characters and dots, perhaps with `.*` at its end. It needs no [`Regex`], which is
-/// large and slow to build.
+/// A pattern of literal characters and dots, optionally ending in `.*`. It needs no [`Regex`],
+/// which is large and slow to build.
 #[derive(Clone)]
 struct Simple {
-    /// ASCII characters, [`ANY_CHAR`], and at the end perhaps [`ANY_REST`].
+    /// ASCII characters and [`ANY_CHAR`], optionally followed by [`ANY_REST`].
     symbols: Vec<u8>,
     text: Arc<str>,
 }
@@ -93,8 +95,8 @@ impl NamePatterns {
         self.compiled.texts.iter().map(|text| &**text)
     }
 
-    /// The list in TOML, with `more` patterns at its end. Advice prints the whole list, because a
-    /// list in the file replaces the default entries.
+    /// The list in TOML syntax, with `more` patterns appended. Suggested fixes print the whole
+    /// list, because a list in the configuration file replaces the default entries.
     pub fn list_with(&self, more: impl IntoIterator<Item = String>) -> String {
         let texts = self.texts().map(str::to_owned).chain(more);
         format!("{:?}", Vec::from_iter(texts))
@@ -198,8 +200,8 @@ impl NameFilter {
     }
 }
 
-/// The topics of a mirror. The patterns are for the names at the source, but the methods take the
-/// names of the copies, which begin with the prefix.
+/// Selects the topics of a mirror. The patterns apply to the names on the source, but the methods
+/// take the name on the destination (`copy`), which begins with the topic prefix.
 ///
 /// Callers that list topics also leave out the internal topics of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -208,17 +210,17 @@ pub struct TopicFilter {
     pub include: NamePatterns,
     /// Topics to leave out. Wins over `include`.
     pub exclude: NamePatterns,
-    /// The text in front of the name of each copy.
+    /// The prefix of each topic name on the destination.
     pub prefix: TopicPrefix,
 }
 
 impl TopicFilter {
-    /// True if the mirror makes this copy.
+    /// True if the mirror selects the topic whose destination name is `copy`.
     pub fn matches(&self, copy: &str) -> bool {
         self.patterns_select(copy) && !self.closes_ring(copy)
     }
 
-    /// True if `include` matches the original of `copy`, and `exclude` does not.
+    /// True if the source name of `copy` matches `include` and not `exclude`.
     pub fn patterns_select(&self, copy: &str) -> bool {
         let Some(original) = self.prefix.original(copy) else {
             return false;
@@ -226,7 +228,7 @@ impl TopicFilter {
         self.include.matches(original) && !self.exclude.matches(original)
     }
 
-    /// The patterns of `include` that match the original of `copy`.
+    /// The patterns of `include` that match the source name of `copy`.
     pub fn matching_includes<'f>(&'f self, copy: &'f str) -> impl Iterator<Item = &'f str> {
         let original = self.prefix.original(copy);
         original
@@ -234,9 +236,9 @@ impl TopicFilter {
             .flat_map(|original| self.include.matching(original))
     }
 
-    /// True if the mirror must leave out `copy`, because mirrors in a ring would copy it for ever,
-    /// each time under a longer name: see [`TopicPrefix::closes_ring`]. A pattern that is just the
-    /// name of the original matches no longer name, so such a topic is copied.
+    /// True if the mirror must skip `copy`, because a ring of mirrors would replicate it endlessly,
+    /// each time under a longer name: see [`TopicPrefix::closes_ring`]. A topic that is included by
+    /// its exact name is still mirrored, since such a pattern cannot match a longer name.
     pub fn closes_ring(&self, copy: &str) -> bool {
         let is_its_name = |pattern: &str| pattern.replace('\\', "") == self.prefix.at_source(copy);
         self.prefix.closes_ring(copy) && !self.matching_includes(copy).any(is_its_name)
@@ -252,7 +254,7 @@ impl TopicFilter {
     }
 }
 
-/// The last line of the error, which has its cause. The lines before it draw the pattern.
+/// The last line of the error, which states the cause. The earlier lines only display the pattern.
 fn cause_of(error: &regex::Error) -> String {
     let text = error.to_string();
     let last_line = text.lines().last().unwrap_or_default().trim();
@@ -262,7 +264,7 @@ fn cause_of(error: &regex::Error) -> String {
         .to_owned()
 }
 
-/// Advice for the usual faults: a pattern of Java with a look-around, or a pattern of a shell.
+/// A hint for common mistakes: a Java pattern with a look-around, or a shell glob.
 fn hint_for(pattern: &str) -> &'static str {
     let Err(error) = Parser::new().parse(pattern) else {
         return "";
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_means_the_whole_name() {
+    fn a_pattern_must_match_the_whole_name() {
         for (pattern, name, wanted) in [
             ("orders", "orders", true),
             ("orders", "orders2", false),
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn simple_patterns_mean_the_same_as_their_regular_expressions() {
+    fn simple_patterns_match_the_same_names_as_their_regular_expressions() {
         let texts = [
             "", ".", "..", ".*", "a", "a.*", "a.b", r"a\.b", "a-b", r"a\-b", "a.b", "a..", "a.b.*",
             r"a\..*", r"a\.*", "a.*b", "a.*?", "a b", "a:b", "aéb", r"a\\.", "a.+", ".b",
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_of_names_has_no_regular_expression_and_is_not_copied() {
+    fn a_long_list_of_names_compiles_no_regex_and_is_shared_between_clones() {
         let mut names = NamePatterns::default();
         for number in 0..2500 {
             for end in ["", ".eu", r"\.us", "-old.*"] {
@@ -364,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_patterns_are_refused_in_one_line() {
+    fn invalid_patterns_are_rejected_with_a_one_line_error() {
         for pattern in ["(", "a)|(b", "*", "[z-a]", "(?x)a # b"] {
             let mut patterns = NamePatterns::default();
             let error = patterns.push(pattern).unwrap_err().to_string();
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn habits_of_other_tools_get_a_hint() {
+    fn shell_globs_and_look_arounds_get_a_hint() {
         for (pattern, hint) in [
             ("*", "\".*\" matches everything"),
             ("(?!__).*", "under exclude"),
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn exclude_wins() {
+    fn exclude_takes_precedence_over_include() {
         let filter = NameFilter {
             include: patterns(&["orders.*", "__x"]),
             exclude: patterns(&["__.*", "orders-tmp"]),

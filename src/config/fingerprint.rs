@@ -1,5 +1,6 @@
-//! Fingerprints of `[[mirror]]` tables, by which processes notice that their files differ. Must not
-//! depend on the compiler, nor on TLS and logins, which may differ from host to host.
+//! Computes fingerprints of the `[[mirror]]` tables, so that processes that share work can detect
+//! that their configuration files differ. A fingerprint is independent of the compiler, and ignores
+//! TLS settings and credentials, which may differ from host to host.
 
 use std::fmt::Display;
 
@@ -11,10 +12,11 @@ use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
 use super::{Config, Groups, Mirror, OnUnselected};
 
-/// The upper half of each fingerprint. Versions 0.1.0 and 0.2.0 have 64 bits of another hash.
+/// The upper 32 bits of each fingerprint identify the hash scheme. Versions 0.1.0 and 0.2.0 use all
+/// 64 bits for a different hash.
 const SCHEME: u64 = 0x746d_0001;
 
-/// False if a fingerprint is absent or of another scheme, as during an upgrade.
+/// False if a fingerprint is absent or uses another scheme, as during an upgrade.
 pub fn are_known_to_differ(first: u64, second: u64) -> bool {
     first >> 32 == second >> 32 && first != second
 }
@@ -23,8 +25,8 @@ pub fn are_known_to_differ(first: u64, second: u64) -> bool {
 struct Checksum(u32);
 
 impl Checksum {
-    /// A key without values adds nothing. Give a new key no value while it has its default, so that
-    /// fingerprints stay.
+    /// A key without values adds nothing. Pass no value for a new setting while it has its default,
+    /// so that existing fingerprints stay the same.
     fn add(&mut self, key: &str, values: impl IntoIterator<Item: Display>) {
         for value in values {
             self.0 = crc32c::crc32c_append(self.0, format!("{key}={value}\0").as_bytes());
@@ -32,7 +34,7 @@ impl Checksum {
     }
 
     /// The keys and their order are part of the fingerprint, which running processes and the state
-    /// topic have. So neither may change.
+    /// topic already hold. So neither may change.
     fn add_mirror(&mut self, mirror: &Mirror) {
         self.add_later_keys(mirror);
         self.add_selection(mirror);
@@ -40,7 +42,7 @@ impl Checksum {
         self.add_choices(mirror);
     }
 
-    /// The keys that add nothing while they have their defaults.
+    /// The newer settings, which add nothing while they have their defaults.
     fn add_later_keys(&mut self, mirror: &Mirror) {
         let prefix = &mirror.topics.filter.prefix;
         let start = match mirror.topics.start {
@@ -118,7 +120,7 @@ impl Checksum {
         self.add("times", times.map(|time| time.as_nanos()));
     }
 
-    /// A choice enters as flags, because the name of a variant may change.
+    /// Choices are hashed as flags, because the name of an enum variant may change.
     fn add_choices(&mut self, mirror: &Mirror) {
         let policy = &mirror.policy;
         let switches = [
@@ -147,7 +149,7 @@ impl Checksum {
 }
 
 impl Config {
-    /// A fingerprint of all mirrors: processes that share work should have the same.
+    /// A fingerprint of all mirrors. It should be the same in all processes that share work.
     pub fn fingerprint(&self) -> u64 {
         let mut checksum = Checksum::default();
         for mirror in &self.mirrors {
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_give_another_fingerprint_and_a_changed_mirror() {
+    fn changing_a_setting_changes_the_fingerprint_and_marks_the_mirror_as_changed() {
         let mut seen = BTreeSet::new();
         for keys in [
             "pair = 'n'",

@@ -1,5 +1,5 @@
-//! Reads the value of `sasl.jaas.config`: a login module with its options. Must not know modules,
-//! nor put a value into an error.
+//! Parses the value of `sasl.jaas.config` into a login module and its options. The caller
+//! interprets the module. Errors never quote a value, because it may be a password.
 
 use std::collections::BTreeMap;
 use std::str::Chars;
@@ -47,7 +47,7 @@ impl Jaas {
     }
 }
 
-/// The text behind white space and comments.
+/// The text after any leading whitespace and comments.
 fn skip_blanks(mut text: &str) -> &str {
     loop {
         text = text.trim_start();
@@ -60,7 +60,7 @@ fn skip_blanks(mut text: &str) -> &str {
     }
 }
 
-/// The next name, and the text behind it.
+/// The next name, and the text after it.
 fn split_word(text: &str) -> Option<(&str, &str)> {
     let text = skip_blanks(text);
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && !"._-$".contains(c));
@@ -68,7 +68,7 @@ fn split_word(text: &str) -> Option<(&str, &str)> {
     (!word.is_empty()).then_some((word, behind))
 }
 
-/// The value at the start of `text`, and the text behind it.
+/// The value at the start of `text`, and the text after it.
 fn split_value(text: &str) -> Option<(Zeroizing<String>, &str)> {
     let mut value = Zeroizing::new(String::with_capacity(text.len()));
     let mut rest = text.chars();
@@ -77,7 +77,7 @@ fn split_value(text: &str) -> Option<(Zeroizing<String>, &str)> {
         let end = text.find(|c: char| c.is_whitespace() || c == ';');
         let (bare, behind) = text.split_at(end.unwrap_or(text.len()));
         value.push_str(bare);
-        // The quotes of a word processor would become a part of the password.
+        // Typographic quotes would silently become part of the password.
         return (!bare.contains(['"', '\'', '“', '”', '„', '‘', '’'])).then_some((value, behind));
     }
 

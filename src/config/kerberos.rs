@@ -1,5 +1,5 @@
-//! The settings of a login with Kerberos, from the security table and from a JAAS line. Must not
-//! read the keytab.
+//! Parses the Kerberos (GSSAPI) settings, either from a TOML security table or from a Kafka
+//! client's properties file. It only records the path of the keytab, and does not read it.
 
 use std::path::PathBuf;
 
@@ -16,17 +16,17 @@ pub struct KerberosLogin {
     pub keytab: Keytab,
 }
 
-/// A keytab, and where its keys get tickets for the brokers.
+/// A keytab, and the settings for obtaining service tickets for the brokers with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keytab {
     pub file: PathBuf,
     /// The first part of the brokers' principals.
     pub service: String,
-    /// Empty: the KDCs of `krb5.conf`.
+    /// If empty, the KDCs in `krb5.conf` are used.
     pub kdcs: Vec<String>,
 }
 
-/// Reads the `kerberos_*` keys. They are faults unless the mechanism `is_gssapi`.
+/// Reads the `kerberos_*` settings. They are errors unless `is_gssapi` is true.
 pub(crate) fn from_table(section: &Section<'_>, is_gssapi: bool) -> Option<KerberosLogin> {
     const NEEDS_GSSAPI: &str = "has no effect without sasl_mechanism = \"GSSAPI\"";
 
@@ -61,7 +61,7 @@ pub(crate) fn read_kdcs(section: &Section<'_>) -> Vec<String> {
     kdcs.into_iter().map(|kdc| kdc.text).collect()
 }
 
-/// Java takes the name of a keytab also with its type in front.
+/// Java also accepts a keytab name with a `FILE:` prefix.
 fn keytab_path(name: &str) -> PathBuf {
     match name.split_once(':') {
         Some((kind, path)) if kind.eq_ignore_ascii_case("FILE") => path.into(),
@@ -73,7 +73,7 @@ pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<KerberosLog
     const REMEDY: &str = "Kerberos needs keyTab and principal in sasl.jaas.config; truemirror does \
                           not read ticket caches or JAAS files";
 
-    // These options of Java's login module change nothing for a login with a keytab.
+    // These options of Java's login module make no difference when authenticating with a keytab.
     for option in [
         "useKeyTab",
         "storeKey",

@@ -1,5 +1,6 @@
-//! The keys of the file with their defaults and checks, table by table. Must not read the file
-//! itself.
+//! Defines the settings of the configuration file, table by table, with their defaults and
+//! validation. Each `read_*` function takes a `Section`, which is one parsed TOML table that also
+//! collects errors. `load` reads the file itself.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -30,7 +31,7 @@ use super::{
 const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
 
-/// Reads every table. If a fault was recorded, the value is meaningless.
+/// Reads every table. If an error was recorded, the result is meaningless.
 pub(super) fn read(root: &Section<'_>) -> Config {
     let destination = root.read("destination", read_destination);
     let listener = root.read("listener", read_listener);
@@ -39,7 +40,7 @@ pub(super) fn read(root: &Section<'_>) -> Config {
     let group = root.read("group", read_group);
     let peers = root.read("peers", |peers| peers.read("security", read_security));
 
-    // This table stays open, because its memory is checked against the mirrors.
+    // This table is finished later, because its memory limit is checked against the mirrors.
     let limits_table = root.section("limits");
     let limits = read_limits(&limits_table);
     let verify = root.read("verify", read_verify);
@@ -212,8 +213,8 @@ fn read_http(section: &Section<'_>, listener: &Listener) -> Http {
     }
 }
 
-/// An address to listen on and its place in the file. Only with `may_expose` may other machines
-/// reach it.
+/// The address to listen on, and its byte position in the file. It must be a loopback address
+/// unless `may_expose` is true.
 fn read_bind(
     section: &Section<'_>,
     default: &str,
@@ -287,12 +288,12 @@ fn read_log(section: &Section<'_>) -> Log {
     }
 }
 
-/// Refuses unknown words. In the syntax of RUST_LOG a single word is a module, so a mistyped level
+/// Rejects unknown words. In RUST_LOG syntax a single word is a module name, so a mistyped level
 /// would silence the log.
 fn check_level(level: &str) -> Result<(), String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-    // A directive with brackets can have commas of its own, so only the parser can judge it.
+    // A directive with brackets can contain commas, so only the real parser can validate it.
     if !level.contains('[') {
         let directives = level.split(',').map(str::trim);
         for word in directives.filter(|directive| !directive.contains('=')) {
@@ -363,7 +364,7 @@ fn read_mirror(
     }
 }
 
-/// The rule of topic names (Kafka's `Topic.validate`).
+/// True if `text` is a valid topic name (Kafka's `Topic.validate`).
 pub fn is_topic_name(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     (1..=LONGEST_NAME).contains(&text.len())
@@ -371,8 +372,8 @@ pub fn is_topic_name(text: &str) -> bool {
         && text.chars().all(plain)
 }
 
-/// A mirror's name follows the rule of topic names, because metrics, logs and state records contain
-/// it.
+/// A mirror's name follows the rules for topic names, because it appears in metrics, logs and state
+/// records.
 fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     let text = name.text.as_str();
 
@@ -393,7 +394,7 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     }
 }
 
-/// The records of both mirrors of a pair are told apart by their names.
+/// The two mirrors of a pair need different names, because their state records are keyed by name.
 fn read_pair(section: &Section<'_>, name: Option<&Text>) -> Option<String> {
     let pair = section.optional_text("pair")?;
     if !is_topic_name(&pair.text) || name.is_some_and(|name| name.text == pair.text) {

@@ -1,5 +1,5 @@
-//! The configuration file: every key, every default, every check, all faults at once. Must not open
-//! connections or ports.
+//! Parses and validates the configuration file. This crate defines every setting and default, and
+//! reports all errors at once. It opens no connections or ports.
 //!
 //! Other modules get their part of [`Config`] parsed and checked, and do not check it again.
 
@@ -87,29 +87,29 @@ pub struct Config {
     pub state: State,
     /// The consumer group that shares the work between processes.
     pub group: Group,
-    /// TLS and login of connections to other truemirror processes.
+    /// TLS and authentication for connections to other truemirror processes.
     pub peers: Security,
-    /// Limits of memory and connections.
+    /// Memory and connection limits.
     pub limits: Limits,
-    /// Background comparison of copies with their source.
+    /// Background comparison of mirrored topics with their source.
     pub verify: Verify,
     /// Log output.
     pub log: Log,
-    /// At least one mirror, their names all different.
+    /// At least one mirror. The names are unique.
     pub mirrors: Vec<Mirror>,
     /// The site for which the file was read, if the operator chose one. A reload reads the file
     /// for the same site.
     pub site: Option<String>,
-    /// In the file of a pair: the name of the source.
+    /// In a pair configuration: the name of the source.
     pub other_site: Option<String>,
-    /// In the file of a pair: the name of the cluster that clients use at the first start. The file
-    /// calls it the source.
+    /// In a pair configuration: the name of the cluster that clients use initially. The file lists
+    /// it as the source.
     pub first_active: Option<String>,
 }
 
 impl Config {
-    /// The names of the clusters of `mirror`. A cluster without a name goes by its first bootstrap
-    /// server.
+    /// The names of the clusters of `mirror`. An unnamed cluster is identified by its first
+    /// bootstrap server.
     pub fn cluster_names(&self, mirror: &Mirror) -> BySide<String> {
         let name_of = |name: &Option<String>, servers: &[Address]| {
             let first_server = || servers.first().map(ToString::to_string);
@@ -122,12 +122,12 @@ impl Config {
         }
     }
 
-    /// False if [`Self::cluster_names`] has an address.
+    /// False if [`Self::cluster_names`] has to fall back to an address.
     pub fn names_both_clusters(&self, mirror: &Mirror) -> bool {
         mirror.source.name.is_some() && self.destination.name.is_some()
     }
 
-    /// The name of the destination, by which the log knows the site.
+    /// The name of the destination, which identifies this site in the log.
     pub fn site_name(&self) -> Option<String> {
         Some(self.cluster_names(self.mirrors.first()?).destination)
     }
@@ -136,46 +136,46 @@ impl Config {
 /// `[destination]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
-    /// The name of the cluster in messages, and of its site in the file of a pair.
+    /// The name of the cluster in messages, and of its site in a pair configuration.
     pub name: Option<String>,
     /// At least one.
     pub bootstrap_servers: Vec<Address>,
-    /// The broker on the host of this process: the process gets the partitions that this broker
-    /// leads.
+    /// The broker on the same host as this process. The process is assigned the partitions that
+    /// this broker leads.
     pub broker_id: Option<i32>,
-    /// Settings of all connections, also to sources.
+    /// Settings for all connections, including those to sources.
     pub connection: Connection,
-    /// TLS and login at the destination.
+    /// TLS and authentication for the destination.
     pub security: Security,
-    /// `[destination.takeover]`: truemirror as a broker, to remove the end of logs.
+    /// `[destination.takeover]`: lets truemirror join the cluster as a broker, to truncate logs.
     pub takeover: Option<Takeover>,
 }
 
-/// The keys of `[destination]` that apply to every connection of the process, to the destination
-/// and to sources.
+/// The settings in `[destination]` that apply to all connections of the process, both to the
+/// destination and to sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
-    /// The client name in logs and quotas of brokers.
+    /// The client ID, as it appears in broker logs and quotas.
     pub client_id: String,
-    /// Time limit of a response.
+    /// How long to wait for a response.
     pub request_timeout: Duration,
-    /// Time limit of connecting, with TLS and login.
+    /// The timeout for connecting, including the TLS handshake and authentication.
     pub connect_timeout: Duration,
-    /// Size of the send buffer and of the receive buffer. Without it the system adapts both to the
-    /// distance.
+    /// The size of the socket's send and receive buffers. If unset, the operating system tunes both
+    /// automatically.
     pub socket_buffer_bytes: Option<u32>,
 }
 
 /// `[listener]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The address of the port. Must be a loopback address without TLS and a login, unless
-    /// `insecure` is set.
+    /// The address to listen on. Unless TLS and authentication are configured or `insecure` is set,
+    /// it must be a loopback address.
     pub bind: SocketAddr,
     /// The address that other processes call. Default: `bind`, or the host name with the port of
     /// `bind` if `bind` is `0.0.0.0` or `[::]`.
     pub advertised: Option<Address>,
-    /// Allows other addresses than loopback without a login.
+    /// Allows a non-loopback address without authentication.
     pub insecure: bool,
     /// `[listener.tls]`
     pub tls: Option<ServerTls>,
@@ -186,32 +186,32 @@ pub struct Listener {
 /// `[http]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// The address of the port. Must be a loopback address without TLS and a token, unless
-    /// `insecure` is set.
+    /// The address to listen on. Unless TLS and a token are configured or `insecure` is set, it
+    /// must be a loopback address.
     pub bind: SocketAddr,
-    /// Allows other addresses than loopback without a token.
+    /// Allows a non-loopback address without a token.
     pub insecure: bool,
     /// `[http.tls]`
     pub tls: Option<ServerTls>,
-    /// The bearer token of every request, except for `/livez` and `/readyz`.
+    /// The bearer token that every request needs, except for `/livez` and `/readyz`.
     pub token: Option<SecretSource>,
 }
 
 /// `[state]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// The state topic at the destination.
+    /// The name of the state topic on the destination.
     pub topic: String,
     /// Its number of partitions, fixed after the first start.
     pub partitions: i32,
-    /// Its replicas; fewer if the cluster has fewer brokers.
+    /// Its replication factor, which is lowered if the cluster has fewer brokers.
     pub replication_factor: i16,
 }
 
 /// `[group]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The consumer group at the destination.
+    /// The ID of the consumer group on the destination.
     pub id: String,
     /// The unique name of this process. Default: `destination.broker_id`, else the host name.
     pub member_id: Option<String>,
@@ -233,7 +233,7 @@ pub struct Limits {
 /// `[verify]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verify {
-    /// Switches the comparison on.
+    /// Enables the comparison.
     pub enabled: bool,
     /// Bytes to read from each cluster, in percent of the mirrored bytes.
     pub percent: u64,
@@ -264,9 +264,10 @@ pub enum LogFormat {
 /// `[[mirror]]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mirror {
-    /// A unique name: 1 to 249 characters of topic names.
+    /// A unique name of 1 to 249 characters that are valid in topic names.
     pub name: String,
-    /// The mirror in the other direction. When either has stopped a topic, the other continues it.
+    /// The mirror in the opposite direction. When either has stopped a topic, the other starts
+    /// mirroring it.
     pub pair: Option<String>,
     /// Interval for reading topics, leaders and configs of both clusters.
     pub metadata_refresh_interval: Duration,
@@ -297,35 +298,35 @@ pub struct Mirror {
 /// `[mirror.source]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// The name of the cluster in messages, and of its site in the file of a pair.
+    /// The name of the cluster in messages, and of its site in a pair configuration.
     pub name: Option<String>,
     /// At least one, and none of the destination's.
     pub bootstrap_servers: Vec<Address>,
-    /// The expected cluster id of the source. Default: the id of the first contact.
+    /// The expected cluster ID of the source. Default: the ID seen on first contact.
     pub cluster_id: Option<String>,
-    /// TLS and login at the source.
+    /// TLS and authentication for the source.
     pub security: Security,
 }
 
 /// `[mirror.topics]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topics {
-    /// The topics to mirror, and the prefix of the names of their copies.
+    /// The topics to mirror, and the prefix of their names on the destination.
     pub filter: TopicFilter,
-    /// Where the copy of a new topic begins.
+    /// Where mirroring of a new topic starts.
     pub start: Start,
-    /// The topics whose batches are not joined, by their names at the source.
+    /// The topics whose batches are never merged, by their names on the source.
     pub join_exclude: NamePatterns,
     /// Topic configs that truemirror does not copy.
     pub config_exclude: NamePatterns,
     /// Replication factor of new destination topics; -1: the destination's default.
     pub replication_factor: i16,
-    /// The treatment of a mirrored topic that `filter` no longer selects.
+    /// What happens to a mirrored topic that `filter` no longer selects.
     pub on_unselected: OnUnselected,
 }
 
 impl Topics {
-    /// True if `join_exclude` matches the original of `copy`.
+    /// True if `join_exclude` matches the source name of the destination topic `copy`.
     pub fn is_excluded_from_joins(&self, copy: &str) -> bool {
         let original = self.filter.prefix.original(copy);
         original.is_some_and(|original| self.join_exclude.matches(original))
@@ -335,10 +336,10 @@ impl Topics {
 /// `mirror.topics.on_unselected`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnUnselected {
-    /// A reload of the file stops the topic, as `truemirror stop` does.
+    /// Reloading the configuration stops the topic, as `truemirror stop` does.
     #[default]
     Stop,
-    /// The copy stays read-only, and goes on when the topic is selected again.
+    /// The mirrored topic stays read-only, and mirroring resumes when it is selected again.
     Keep,
 }
 
@@ -349,11 +350,12 @@ pub struct Groups {
     pub sync: bool,
     /// The groups to sync.
     pub filter: NameFilter,
-    /// The time between two rounds that ask all groups.
+    /// The interval between two sync rounds that cover all groups.
     pub interval: Duration,
-    /// The file sets `interval`, so busy groups are not asked more often.
+    /// True if `interval` is set explicitly, in which case active groups are not synced more often.
     pub is_interval_fixed: bool,
-    /// How long a copy that is behind holds commits back. With zero, commits do not wait.
+    /// How long a lagging topic may delay the sync of consumer offsets. With zero, offsets are
+    /// synced without waiting.
     pub max_wait: Duration,
 }
 
@@ -367,7 +369,7 @@ impl Groups {
 pub struct Acls {
     /// The ACLs to copy.
     pub filter: AclFilter,
-    /// The principals whose rights at both clusters are not compared.
+    /// The principals whose permissions are not compared between the clusters.
     pub ignore_principals: NamePatterns,
 }
 
@@ -387,8 +389,8 @@ pub struct Fetch {
     pub max_bytes: i32,
     /// Maximum bytes of one partition in a response, at most `max_bytes`.
     pub partition_max_bytes: i32,
-    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the responses for a
-    /// backlog, too.
+    /// True if `max_bytes` or `partition_max_bytes` is set explicitly. Both then also limit the
+    /// Fetch responses for a backlog.
     pub has_fixed_sizes: bool,
     /// A broker delays its response until it has this many bytes, at most for `max_wait`.
     pub min_bytes: i32,
@@ -399,13 +401,13 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// The sizes of a response and of a partition in it, with at most `bytes`.
+    /// The size limits for a response and for one partition in it, capped at `bytes`.
     pub fn sizes(&self, bytes: usize) -> (usize, usize) {
         let at_most = |limit| usize::try_from(limit).unwrap_or(bytes).min(bytes).max(1);
         (at_most(self.max_bytes), at_most(self.partition_max_bytes))
     }
 
-    /// The same for the backlog of some partitions.
+    /// Like `sizes`, for a request that fetches the backlog of `partitions` partitions.
     pub fn backlog_sizes(&self, bytes: usize, partitions: usize) -> (usize, usize) {
         let (max_bytes, partition_bytes) = self.sizes(bytes);
         if self.has_fixed_sizes {
@@ -423,8 +425,7 @@ pub struct Append {
     /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per
     /// producer.
     pub max_in_flight: usize,
-    /// Appends a backlog more slowly while the destination answers late and may have other
-    /// producers.
+    /// Slows down catch-up while the destination responds slowly and may have other producers.
     pub back_off: bool,
     /// Maximum bytes that this process appends in a second. Default: no limit.
     pub max_bytes_per_second: Option<usize>,
@@ -433,18 +434,18 @@ pub struct Append {
 /// `[mirror.fill]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
-    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with
-    /// more becomes FAILED, unless the method is a takeover.
+    /// The maximum number of offsets to fill before a log that starts above offset 0. A partition
+    /// that needs more becomes FAILED, unless the method is a takeover.
     pub prefix_limit: i64,
-    /// How the copy passes offsets without records, where plain appends are slow.
+    /// How to skip offsets without records where plain appends would be slow.
     pub method: Method,
-    /// Plain appends are slow if they take a topic longer than this.
+    /// Plain appends count as slow if they would take longer than this for a topic.
     pub threshold: Duration,
 }
 
 impl Fill {
-    /// The highest start of a source log at which a copy can begin. A takeover moves the start of
-    /// the copy without appends, so it has no limit.
+    /// The highest source log start offset at which mirroring can begin. A takeover moves the
+    /// destination's log start offset without appends, so it has no limit.
     pub const fn longest_prefix(&self) -> i64 {
         match self.method {
             Method::Takeover => i64::MAX,
@@ -456,9 +457,9 @@ impl Fill {
 /// `[mirror.policy]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Reaction to records that the source removed before the copy.
+    /// What to do about records that the source deleted before they were mirrored.
     pub on_gap: OnGap,
-    /// Reaction to a destination topic that differs from its source.
+    /// What to do about a destination topic that has diverged from its source.
     pub on_divergence: OnDivergence,
     /// Saves the records that only the destination has, before truemirror deletes a topic.
     pub rescue: bool,
@@ -472,12 +473,12 @@ pub struct Policy {
     pub keep_deleted: Option<Duration>,
 }
 
-/// The acknowledgement that Produce asks for.
+/// The `acks` setting of Produce requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// 1: the leader.
     Leader,
-    /// -1, written "all": every replica in sync.
+    /// -1, written "all": all in-sync replicas.
     All,
 }
 

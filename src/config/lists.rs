@@ -1,9 +1,8 @@
-//! Splits a list that is written as one text, as in Kafka's files and tools. Must not know what the
-//! entries mean.
+//! Splits a comma-separated list, the form that lists have in Kafka's properties files and
+//! command-line tools.
 
-/// The entries between the commas, without the spaces around them. An entry can be empty. A comma
-/// belongs to its entry in braces, in brackets and behind a backslash, because entries can be
-/// regular expressions.
+/// The trimmed entries between the commas. An entry can be empty. Entries can be regular
+/// expressions, so a comma inside braces or brackets, or after a backslash, is not a separator.
 pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
     let mut closer = None;
     let mut is_escaped = false;

@@ -1,5 +1,6 @@
-//! From a file or a text to checked values, for one site. Must not know the keys: `keys` and
-//! `security_keys` read them.
+//! The entry points that load and validate a configuration from a file or a string. The two sites
+//! of a pair can share one file, so the caller may choose the site to read it for. The individual
+//! settings are defined in `keys` and `security_keys`.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -18,16 +19,16 @@ use super::takeover::{Takeover, read_takeover};
 use super::text::decode;
 use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
 
-/// The environment variable with the id of the broker beside this process. Processes beside several
-/// brokers can share one file.
+/// The environment variable with the ID of the broker that this process runs alongside. It lets the
+/// processes of several brokers share one configuration file.
 const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
 
-/// A wrong path, such as /dev/zero, may have no end.
+/// A mistaken path, such as /dev/zero, could be endless.
 const LARGEST_FILE_BYTES: u64 = 1 << 20;
 
 impl Config {
-    /// Reads and checks the file at `path`. `TRUEMIRROR_BROKER_ID` wins over
-    /// `destination.broker_id`. For `site` and the error see [`Self::parse`].
+    /// Reads and validates the file at `path`. `TRUEMIRROR_BROKER_ID` overrides
+    /// `destination.broker_id`. For `site` and the error, see [`Self::parse`].
     pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
         let (file, text) = read_text(path)?;
         let mut config = Self::parse(&file, &text, site)?;
@@ -51,14 +52,15 @@ impl Config {
         Ok((config, without_places(&file, tables)?))
     }
 
-    /// The configuration of the other site, if the file at `path` is that of a pair.
+    /// The configuration of the other site, if the file at `path` is a pair configuration.
     pub fn load_other_site(&self, path: &Path) -> Option<Result<Self, ConfigErrors>> {
         let site = self.other_site.as_deref()?;
         Some(read_text(path).and_then(|(file, text)| Self::parse(&file, &text, Some(site))))
     }
 
-    /// Checks `text`; `file` is its name in messages. `site` chooses one site in the file of a
-    /// pair, and the default is the destination. The error has all faults of the text.
+    /// Parses and validates `text`. `file` is its name in messages. `site` chooses one site of a
+    /// pair configuration, and defaults to the destination. The error lists all problems in the
+    /// text.
     pub fn parse(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
         let (document, mut root) = Document::parse(file, text)?;
         let source_in_file = sites::source_name(root.get_mut());
@@ -74,13 +76,13 @@ impl Config {
 }
 
 impl Security {
-    /// Reads the login of a command that calls a listener. The file has the keys of a
-    /// `[....security]` table, or the properties of a Kafka client, or a whole configuration. With
-    /// the last, the command logs in as the processes of `site` do.
+    /// Reads the credentials with which a command calls a running process. The file can contain the
+    /// settings of a `[....security]` table, a Kafka client's properties, or a whole configuration.
+    /// In the last case, the command authenticates in the same way as the processes of `site`.
     pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
         let (file, bytes) = read_bytes(path)?;
 
-        // TOML comes first, because a line of a long TOML text can look like a key of Kafka.
+        // Try TOML first, because a line in a long TOML string can look like a Kafka setting.
         let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
         let toml_errors = match text.and_then(|text| Self::parse_toml(&file, &text, site)) {
             Ok(security) => return Ok(security),
@@ -97,13 +99,14 @@ impl Security {
         }
     }
 
-    /// Reads the keys of a `[....security]` table from `text`; `file` is its name in messages.
+    /// Reads the settings of a `[....security]` table from `text`. `file` is its name in messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
         let (document, root) = Document::parse(file, text)?;
         read_document(document, &root, read_security)
     }
 
-    /// If the text is no whole configuration either, the faults are those of a security table.
+    /// If the text is not a valid whole configuration either, returns the errors for a security
+    /// table.
     fn parse_toml(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
         Self::parse(file, text).or_else(|errors| match Config::parse(file, text, site) {
             Ok(config) => Ok(config.peers),
@@ -112,14 +115,14 @@ impl Security {
     }
 }
 
-/// Reads the keys of `[destination.takeover]` from `text`; `file` is its name in messages.
+/// Reads the settings of `[destination.takeover]` from `text`. `file` is its name in messages.
 pub fn parse_takeover(file: &str, text: &str) -> Result<Takeover, ConfigErrors> {
     let (document, root) = Document::parse(file, text)?;
     read_document(document, &root, read_takeover)?
         .ok_or_else(|| ConfigErrors::whole_file(file, "the table is incomplete".to_owned()))
 }
 
-/// The tables of the way back of the only mirror in a valid `text`.
+/// The tables for the reverse mirror of the only mirror in `text`, which must be valid.
 pub fn tables_of_way_back(
     file: &str,
     text: &str,
@@ -145,7 +148,7 @@ fn without_places(file: &str, root: Spanned<DeTable<'_>>) -> Result<toml::Table,
         .map_err(|error| ConfigErrors::whole_file(file, error.message().to_owned()))
 }
 
-/// Returns the other site, if the file is that of a pair.
+/// Returns the other site, if the file is a pair configuration.
 fn resolve_site(
     file: &str,
     root: &mut Spanned<DeTable<'_>>,

@@ -1,5 +1,6 @@
-//! Where a certificate, a key or a secret is: in a file, in a store with a password, or under a key
-//! of a properties file. Must not hold the secret itself.
+//! Describes where a certificate, a private key or a secret is stored: in a file, in a
+//! password-protected store, or under a key of a properties file. The configuration keeps only
+//! these locations, never the secrets, so that they can be reread after rotation.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,10 +11,11 @@ use super::jaas::Jaas;
 use super::placeholders::resolve;
 use super::properties::Properties;
 
-/// The place of a secret. truemirror reads the secret when it needs it, and again after a change.
+/// The location of a secret. truemirror reads the secret when it needs it, and again after a
+/// change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretSource {
-    /// A file. A final line break does not belong to the secret.
+    /// A file. A trailing line break is not part of the secret.
     File(PathBuf),
     /// An environment variable of this process.
     Env(String),
@@ -30,7 +32,7 @@ impl SecretSource {
         }
     }
 
-    /// The files whose change can change the secret.
+    /// The files to watch for changes of the secret.
     pub fn files(&self) -> Vec<PathBuf> {
         match self {
             Self::File(path) => vec![path.clone()],
@@ -50,7 +52,7 @@ impl fmt::Display for SecretSource {
     }
 }
 
-/// The place of certificates or of a private key.
+/// The location of certificates or of a private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// A PEM file, a directory of PEM files, or a store without a password.
@@ -65,7 +67,7 @@ pub enum Location {
 }
 
 impl Location {
-    /// A store, with the place of its password if it has one.
+    /// A store, with the location of its password if it has one.
     pub(crate) fn store(file: PathBuf, password: Option<SecretSource>) -> Self {
         match password {
             Some(password) => Self::Store { file, password },
@@ -73,7 +75,7 @@ impl Location {
         }
     }
 
-    /// The place of the password of a store.
+    /// The location of the store's password.
     pub const fn password(&self) -> Option<&SecretSource> {
         match self {
             Self::Store { password, .. } => Some(password),
@@ -81,7 +83,7 @@ impl Location {
         }
     }
 
-    /// The files whose change can change the content.
+    /// The files to watch for changes of the content.
     pub fn files(&self) -> Vec<PathBuf> {
         match self {
             Self::File(file) => vec![file.clone()],
@@ -145,7 +147,7 @@ impl Property {
         [vec![self.file.clone()], self.other_files.clone()].concat()
     }
 
-    /// Reads the value as it is now.
+    /// Reads the current value.
     pub fn read(&self) -> Result<Zeroizing<String>, PropertyError> {
         let unreadable = |cause: String| PropertyError::Unreadable {
             name: self.name(),
@@ -161,8 +163,8 @@ impl Property {
         Ok(value)
     }
 
-    /// The value with its placeholders resolved; empty if it is missing. Notes the files that they
-    /// name.
+    /// The value with its placeholders resolved, or an empty string if it is missing. Records the
+    /// files that the placeholders refer to.
     pub(super) fn value_in(
         &mut self,
         properties: &Properties,

@@ -1,5 +1,6 @@
-//! Resolves the placeholders of Kafka's config providers: `${env:NAME}`, `${file:PATH:KEY}` and
-//! `${dir:PATH:NAME}`. Must not put a resolved value into an error.
+//! Resolves the placeholders of Kafka's config providers in a properties file: `${env:NAME}`,
+//! `${file:PATH:KEY}` and `${dir:PATH:NAME}`. Errors never quote a resolved value, because it may
+//! be a secret.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use zeroize::Zeroizing;
 use super::properties::{Properties, read_limited};
 use super::text::decode;
 
-/// The largest file behind `${dir:...}`.
+/// The size limit for a file that `${dir:...}` refers to.
 const LARGEST_BYTES: usize = 1 << 20;
 
 /// A value without placeholders.
@@ -39,7 +40,7 @@ pub(super) fn resolve(value: &str, properties: &Properties) -> Result<Resolved, 
     Ok(resolved)
 }
 
-/// Appends the value of `${inner}`. False if that is no placeholder.
+/// Appends the value of `${inner}`. Returns false if that is not a placeholder.
 fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Result<bool, String> {
     let Some((provider, argument)) = inner.split_once(':') else {
         return Ok(false);
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn placeholders_are_resolved_once_or_refused_with_their_cause() {
+    fn placeholders_are_resolved_once_or_rejected_with_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("other"), "key = ${env:PATH}\n").unwrap();
         std::fs::write(dir.path().join("password"), "hunter2\n").unwrap();

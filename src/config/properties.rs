@@ -1,5 +1,5 @@
-//! Reads a file in the syntax of Java's properties. Must not know keys, nor put a value into an
-//! error.
+//! Parses files in Java's properties syntax, without interpreting the keys. Errors never quote a
+//! value, because it may be a secret.
 
 use std::fmt;
 use std::fs::File;
@@ -12,24 +12,25 @@ use zeroize::Zeroizing;
 
 use super::text::decode;
 
-/// The largest file that is read. A wrong path such as /dev/zero has no end.
+/// The size limit for a file. A mistaken path such as /dev/zero is endless.
 const LARGEST_BYTES: usize = 1 << 20;
 
 /// White space for Java's reader.
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
-/// The keys and values of a properties file, in the order of the file. Of two equal keys the later
-/// value counts.
+/// The keys and values of a properties file, in file order. If a key occurs twice, the later value
+/// wins.
 #[derive(Clone, Default)]
 pub struct Properties {
     entries: IndexMap<String, Zeroizing<String>>,
     /// The line of each key.
     lines: IndexMap<String, usize>,
-    /// The keys that got another value from a later line, each with its earlier line.
+    /// The keys that a later line overrides with a different value, each with its earlier line
+    /// number.
     replaced: Vec<(String, usize)>,
 }
 
-/// Hides the keys too: a line that lost its backslash makes a key of a secret.
+/// Also hides the keys: if a line loses its trailing backslash, part of a secret becomes a key.
 impl fmt::Debug for Properties {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Properties({} keys)", self.entries.len())
@@ -71,8 +72,8 @@ impl Properties {
         let text = decode_or_latin_1(bytes)?;
         let lines = text.split('\n');
         let lines = lines.flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
-        // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here
-        // the line continues.
+        // Java does not continue a line if a space follows the backslash. That space is invisible,
+        // so here the line does continue.
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
 
         let mut entries: IndexMap<String, Zeroizing<String>> = IndexMap::new();
@@ -143,7 +144,7 @@ fn decode_or_latin_1(bytes: &[u8]) -> Result<Zeroizing<String>, PropertiesSyntax
     }
 }
 
-/// A pipe gives its content once, and opening it can block for ever.
+/// Rejects a pipe, which can be read only once and can block forever when it is opened.
 pub fn refuse_pipe(path: &Path) -> io::Result<()> {
     if path.metadata()?.file_type().is_fifo() {
         let message = "it is a pipe, and truemirror reads it more than once; use a regular file";
@@ -156,7 +157,7 @@ pub fn refuse_pipe(path: &Path) -> io::Result<()> {
 /// error.
 pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<Vec<u8>>> {
     let file = File::open(path)?;
-    // Reserves all memory first: a buffer that grows would leave a copy of the secrets behind.
+    // Reserve all memory first: a growing buffer would leave a copy of the secrets in memory.
     let length = usize::try_from(file.metadata()?.len()).unwrap_or(largest_bytes);
     let capacity = length.min(largest_bytes).saturating_add(1);
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
@@ -172,14 +173,14 @@ pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<V
 /// The line without its last backslash, if the next line continues it.
 fn continued(line: &str) -> Option<&str> {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
-    // An even number of backslashes are escapes of each other.
+    // An even number of backslashes are all escaped backslashes.
     if backslashes.is_multiple_of(2) {
         return None;
     }
     line.strip_suffix('\\')
 }
 
-/// Key and value of a line, with their escapes.
+/// The key and the value of a line, still escaped.
 fn split_entry(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
@@ -192,7 +193,7 @@ fn split_entry(line: &str) -> (&str, &str) {
     (key, rest.strip_prefix(['=', ':']).unwrap_or(rest))
 }
 
-/// `None` if a `\u` is no character.
+/// `None` if a `\u` escape is not a valid character.
 fn unescape(text: &str) -> Option<String> {
     let mut units: Zeroizing<Vec<u16>> = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut rest = text.chars();
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_editors_save_them() {
+    fn accepts_the_encodings_and_line_endings_of_common_editors() {
         let text = "a=grün \\  \r\n  b\r\n";
         let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes);
         for bytes in [
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_cause_and_no_value() {
+    fn errors_name_the_cause_but_never_a_value() {
         for (bytes, wanted) in [
             (
                 &b"a=1\nb=C:\\users\\hunter2"[..],

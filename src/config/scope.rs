@@ -1,5 +1,6 @@
-//! Turns patterns of names into the names and prefixes that an ACL can have. Must not know
-//! operations.
+//! Converts the regular expressions of a topic or group filter into what an ACL can express: a
+//! literal name, a prefix, or the wildcard `*`. Such a set of names is called a scope. truemirror
+//! uses scopes to work out which ACLs it needs.
 
 use regex_syntax::hir::literal::{Extractor, Literal};
 use truemirror_domain::types::LONGEST_NAME;
@@ -20,8 +21,8 @@ impl Scope {
         patterns.texts().flat_map(Self::of).collect()
     }
 
-    /// Scopes that together have the matches of a pattern. They are wider if an ACL cannot express
-    /// the pattern.
+    /// Scopes that together cover all matches of a pattern. They cover more if ACLs cannot express
+    /// the pattern exactly.
     pub fn of(pattern: &str) -> Vec<Self> {
         let Ok(parsed) = regex_syntax::parse(&with_literal_dots(pattern)) else {
             return vec![Self::All];
@@ -35,8 +36,8 @@ impl Scope {
         }
     }
 
-    /// The names that a pattern spells out, alone or as alternatives. The matches of a class or of
-    /// a repetition are none: the operator may not mean each of them.
+    /// The names that a pattern spells out, alone or as alternatives. Matches of a character class
+    /// or a repetition do not count, because the operator may not mean each of them.
     pub fn spelled_names(pattern: &str) -> Vec<String> {
         let unescaped = pattern.replace("[.]", r"\.");
         let alternatives = if unescaped.contains(['(', '[']) {
@@ -62,11 +63,11 @@ impl Scope {
     }
 
     fn of_literal(literal: &Literal) -> Option<Self> {
-        // The limit of the length can cut a character.
+        // The length limit can split a character.
         let chunk = literal.as_bytes().utf8_chunks().next();
         let text = chunk.map_or("", |chunk| chunk.valid()).to_owned();
 
-        // An exact literal is a whole match, and any other is the beginning of matches.
+        // An exact literal is a complete match. Any other literal is a prefix of the matches.
         if literal.is_exact() {
             (!text.is_empty()).then_some(Self::Name(text))
         } else if text.is_empty() {
@@ -76,7 +77,7 @@ impl Scope {
         }
     }
 
-    /// The scope of the same names with `prefix` in front.
+    /// The same scope with `prefix` prepended to its names.
     pub fn behind(self, prefix: &str) -> Self {
         match self {
             _ if prefix.is_empty() => self,
@@ -94,13 +95,13 @@ impl Scope {
         }
     }
 
-    /// False if the scope has a character that no topic can have.
+    /// False if the scope contains a character that is illegal in topic names.
     pub fn can_have_topics(&self) -> bool {
         let is_legal = |c: char| c == '.' || is_name_character(c);
         *self == Self::All || self.name().chars().all(is_legal)
     }
 
-    /// True if this scope has all names of `other`.
+    /// True if this scope covers all names of `other`.
     pub fn contains(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::All, _) => true,
@@ -111,7 +112,7 @@ impl Scope {
         }
     }
 
-    /// The scopes that have all names of this scope, and more.
+    /// All scopes that are strictly wider than this one.
     pub fn wider(&self) -> Vec<Self> {
         let (Self::Name(name) | Self::Prefix(name)) = self else {
             return Vec::new();
@@ -136,7 +137,7 @@ const fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-')
 }
 
-/// Escapes each dot between two characters of a name. Otherwise `com.acme.orders` would need rights
+/// Escapes each dot between two name characters. Otherwise `com.acme.orders` would need permissions
 /// on all names that begin with `com`.
 fn with_literal_dots(pattern: &str) -> String {
     let mut text = String::new();
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_plain_names_and_their_alternatives_are_spelled_out() {
+    fn spelled_names_returns_only_literal_names_and_alternatives() {
         for (pattern, wanted) in [
             ("orders", "orders"),
             (r"^com\.acme$", "com.acme"),

@@ -1,5 +1,5 @@
-//! The settings of TLS and logins, as a client and as a server. Must not hold secrets, only their
-//! places.
+//! The types for TLS and authentication settings, for truemirror as a client and as a server. They
+//! hold only the locations of secrets, never the secrets themselves.
 
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -8,13 +8,13 @@ use super::cloud::CloudProvider;
 use super::kerberos::KerberosLogin;
 use super::location::{Location, SecretSource};
 
-/// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol`
-/// and its settings.
+/// TLS and authentication for connections to one cluster or to other truemirror processes: Kafka's
+/// `security.protocol` and the related settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
     /// TLS, with `SSL` and `SASL_SSL`.
     pub tls: Option<ClientTls>,
-    /// A login, with `SASL_PLAINTEXT` and `SASL_SSL`.
+    /// SASL authentication, with `SASL_PLAINTEXT` and `SASL_SSL`.
     pub sasl: Option<Sasl>,
 }
 
@@ -29,8 +29,8 @@ impl Security {
         }
     }
 
-    /// Our principal for printed commands, if the broker does not map principals. A placeholder in
-    /// angle brackets if only the broker knows it.
+    /// Our principal for use in printed commands, assuming that the broker does not map principals.
+    /// It is a placeholder in angle brackets if only the broker knows it.
     pub fn principal(&self) -> String {
         let identity = self.tls.as_ref().and_then(|tls| tls.identity.as_ref());
         let name = match (&self.sasl, identity) {
@@ -50,8 +50,8 @@ impl Security {
     }
 }
 
-/// A value that has the settings of a [`Security`]. A released function takes both this type and
-/// its frozen copy in the root crate through this trait.
+/// A value that converts to a [`Security`]. Through this trait, a function of the released API
+/// accepts both this type and its frozen copy in the root crate.
 #[doc(hidden)]
 pub trait ToSecurity {
     fn to_security(&self) -> Security;
@@ -92,8 +92,7 @@ impl Protocol {
 /// TLS as a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTls {
-    /// PEM certificates of trusted authorities, or a trust store. Default: the authorities of the
-    /// system.
+    /// PEM certificates of trusted CAs, or a trust store. Default: the system's CAs.
     pub ca_file: Option<Location>,
     /// Our certificate, for mutual TLS.
     pub identity: Option<Identity>,
@@ -114,7 +113,7 @@ pub struct Identity {
     pub key_password: Option<SecretSource>,
 }
 
-/// The login mechanism.
+/// The SASL mechanism.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a file has one for each cluster")]
 pub enum Sasl {
@@ -130,26 +129,27 @@ pub enum Sasl {
     Kerberos(KerberosLogin),
 }
 
-/// A name and its password.
+/// A username and its password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     /// The user.
     pub username: String,
-    /// The place of the password.
+    /// The location of the password.
     pub password: SecretSource,
 }
 
 /// A bearer token and its SASL extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Oauth {
-    /// The origin of tokens.
+    /// Where the tokens come from.
     pub token: TokenOrigin,
     /// SASL extensions (RFC 7628, 3.1): additional names and values for the broker.
     pub extensions: Vec<(String, String)>,
 }
 
 impl Oauth {
-    /// Other characters in a name or value could end the SASL message.
+    /// True if this is a valid extension. Other characters in a name or value could end the SASL
+    /// message.
     pub(super) fn is_extension(name: &str, value: &str) -> bool {
         let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic());
         let is_value = !value.is_empty() && value.bytes().all(|byte| matches!(byte, b' '..=b'~'));
@@ -157,7 +157,7 @@ impl Oauth {
     }
 }
 
-/// The origin of tokens.
+/// Where OAuth tokens come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenOrigin {
     /// A token endpoint with client credentials (RFC 6749, 4.4).
@@ -166,7 +166,7 @@ pub enum TokenOrigin {
     File(PathBuf),
     /// A program with its arguments, which prints a token.
     Command(Vec<String>),
-    /// The identity of this process in a cloud.
+    /// The cloud identity of this process.
     Cloud(CloudProvider),
 }
 
@@ -177,14 +177,13 @@ pub struct OauthClient {
     pub token_url: String,
     /// Our client id.
     pub client_id: String,
-    /// The place of the client secret.
+    /// The location of the client secret.
     pub client_secret: SecretSource,
     /// The requested scope.
     pub scope: Option<String>,
     /// The requested audience.
     pub audience: Option<String>,
-    /// PEM certificates of authorities that the endpoint's certificate must come from. Default: the
-    /// authorities of the system.
+    /// PEM certificates of the CAs to trust for the endpoint. Default: the system's CAs.
     pub ca_file: Option<Location>,
 }
 
@@ -203,7 +202,7 @@ impl OauthClient {
 pub struct ServerTls {
     /// Our certificate.
     pub identity: Identity,
-    /// PEM certificates of trusted authorities for clients. If set, every client must have a
+    /// PEM certificates of the CAs to trust for clients. If set, every client must present a
     /// certificate (mutual TLS).
     pub client_ca_file: Option<Location>,
 }

@@ -1,6 +1,7 @@
-//! Reads the keys of `[destination.security]`, `[mirror.source.security]`, `[peers.security]`,
-//! `[listener.tls]` and `[http.tls]`. Must not read a file that these tables name, except
-//! `properties_file`.
+//! Parses the TLS and authentication settings in `[destination.security]`,
+//! `[mirror.source.security]`, `[peers.security]`, `[listener.tls]` and `[http.tls]`. Of the files
+//! that these tables refer to, only `properties_file` is read here. Certificates and secrets are
+//! read later, when they are needed.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +17,7 @@ use super::{client_properties, kerberos};
 
 const PROPERTIES_FILE: &str = "properties_file";
 
-/// Reads a table of client keys, `[....security]`.
+/// Reads a client's `[....security]` table.
 pub(super) fn read_security(section: &Section<'_>) -> Security {
     let file = read_path(section, PROPERTIES_FILE);
     let needs_file = "has no effect without properties_file";
@@ -30,7 +31,7 @@ pub(super) fn read_security(section: &Section<'_>) -> Security {
     }
 }
 
-/// Reads a table that leaves the settings to the properties file of a Kafka client.
+/// Reads a table that takes its settings from a Kafka client's properties file.
 fn read_properties_file(section: &Section<'_>, file: &Path, prefix: Option<Text>) -> Security {
     let login = read_login_beside_file(section);
     let kdcs = kerberos::read_kdcs(section);
@@ -53,7 +54,7 @@ fn read_properties_file(section: &Section<'_>, file: &Path, prefix: Option<Text>
     Security::default()
 }
 
-/// A properties file has no key for the KDCs, so the table may name them.
+/// A properties file has no setting for the KDCs, so the table may list them.
 fn with_kdcs(section: &Section<'_>, mut security: Security, kdcs: Vec<String>) -> Security {
     if let Some(Sasl::Kerberos(login)) = &mut security.sasl {
         login.keytab.kdcs = kdcs;
@@ -64,7 +65,8 @@ fn with_kdcs(section: &Section<'_>, mut security: Security, kdcs: Vec<String>) -
     security
 }
 
-/// A client may have its login in a JAAS file, which truemirror does not read.
+/// Reads the credentials that are set next to `properties_file`. A client may keep its own in a
+/// separate JAAS file, which truemirror does not read.
 fn read_login_beside_file(section: &Section<'_>) -> Option<Login> {
     let has_password = section.has("password_file") || section.has("password_env");
     if !(section.has("username") && has_password) {
@@ -77,7 +79,7 @@ fn read_login_beside_file(section: &Section<'_>) -> Option<Login> {
     })
 }
 
-/// Reads a table that has the settings itself.
+/// Reads a table that contains the settings directly.
 fn read_keys(section: &Section<'_>) -> Security {
     let protocols = [
         ("\"PLAINTEXT\"", Protocol::PLAINTEXT),
@@ -118,8 +120,8 @@ enum Mechanism {
     Gssapi,
 }
 
-/// Reads the login, if the protocol has one. Reads the keys of all mechanisms in any case, because
-/// unread keys count as unknown.
+/// Reads the SASL settings, if the protocol uses SASL. It always reads the settings of all
+/// mechanisms, because unread settings are reported as unknown.
 fn read_sasl(section: &Section<'_>, has_sasl: bool) -> Option<Sasl> {
     const DEFAULT: Mechanism = Mechanism::Password(Sasl::ScramSha512);
     const MECHANISMS: [(&str, Mechanism); 5] = [
@@ -163,7 +165,7 @@ fn read_sasl(section: &Section<'_>, has_sasl: bool) -> Option<Sasl> {
     }
 }
 
-/// The keys of a token endpoint, before it is known that the login needs them.
+/// The settings of a token endpoint, read before it is known whether the mechanism needs them.
 struct EndpointKeys {
     token_url: Option<Text>,
     client_id: Option<Text>,
@@ -189,7 +191,7 @@ impl EndpointKeys {
         }
     }
 
-    /// Reports the keys that are missing or wrong.
+    /// Reports the settings that are missing or invalid.
     fn into_client(self, section: &Section<'_>) -> Option<OauthClient> {
         const EXAMPLE_URL: &str = "\"https://login.example.org/oauth2/token\"";
 
@@ -229,7 +231,7 @@ fn is_http_url(text: &str) -> bool {
     rest.is_some_and(|rest| !rest.is_empty())
 }
 
-/// The origin of tokens, if it is a file, a program or a cloud.
+/// The token source, if it is a file, a command or a cloud provider.
 fn read_other_token_origin(section: &Section<'_>) -> Option<TokenOrigin> {
     const COMMAND: &str = "oauth_token_command";
     const ORIGINS: [&str; 4] = [
@@ -282,7 +284,7 @@ fn read_extensions(section: &Section<'_>) -> Vec<(String, String)> {
     extensions
 }
 
-/// Reads a `tls` table of a port whose clients may show certificates, if the file has the table.
+/// Reads the `tls` table of a port whose clients may present certificates, if the table exists.
 pub(super) fn read_server_tls(section: &Section<'_>) -> Option<ServerTls> {
     let identity = read_server_identity(section);
     let client_ca_file = read_path(section, "client_ca_file").map(Location::File);
@@ -305,12 +307,12 @@ pub(super) fn read_server_identity(section: &Section<'_>) -> Option<Identity> {
     identity
 }
 
-/// The keys of a trust store or a key store.
+/// The names of the settings for a trust store or a key store.
 struct StoreKeys {
     file: &'static str,
     password_file: &'static str,
     password_env: &'static str,
-    /// The keys of the PEM files whose place the store takes.
+    /// The settings for the PEM files that the store replaces.
     instead_of: &'static [&'static str],
 }
 
@@ -344,7 +346,7 @@ fn read_client_identity(section: &Section<'_>) -> Option<Identity> {
     })
 }
 
-/// Reads a store and the place of its password.
+/// Reads the location of a store and of its password.
 fn read_store(section: &Section<'_>, keys: &StoreKeys) -> Option<Location> {
     let file = read_path(section, keys.file);
     let needs_store = format!("has no effect without {}", keys.file);
@@ -389,7 +391,7 @@ pub(super) fn read_path(section: &Section<'_>, key: &'static str) -> Option<Path
     Some(path.text.into())
 }
 
-/// Reads the place of a secret. The configuration file itself never has secrets.
+/// Reads the location of a secret. The configuration file itself never contains secrets.
 pub(super) fn read_secret_source(
     section: &Section<'_>,
     file_key: &'static str,

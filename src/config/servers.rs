@@ -1,5 +1,5 @@
-//! Lists of servers as Kafka users type them: with commas or spaces, and with a protocol in front.
-//! Must not resolve names.
+//! Parses lists of bootstrap servers as Kafka users write them: separated by commas or spaces, and
+//! optionally with a protocol prefix such as `SSL://`. It does not resolve host names.
 
 use truemirror_domain::address::Address;
 
@@ -13,11 +13,11 @@ const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     pub address: Address,
-    /// The security protocol in front of `://`.
+    /// The security protocol before `://`.
     pub scheme: Option<&'static str>,
 }
 
-/// The servers in one text. A text without any server is an error.
+/// The servers in one string. A string without any server is an error.
 pub fn split_servers(text: &str) -> Vec<Result<Server, HostPortError>> {
     let entries = text.split(|c: char| c == ',' || c.is_whitespace());
     let entries = entries.filter(|entry| !entry.is_empty());
@@ -41,10 +41,10 @@ fn parse_server(text: &str) -> Result<Server, HostPortError> {
     Ok(Server { address, scheme })
 }
 
-/// A server in the file.
+/// A server in the configuration file.
 pub(super) struct ListedServer {
     pub(super) address: Address,
-    /// The byte of the file at which its text begins.
+    /// The byte position of its string in the file.
     pub(super) at: usize,
 }
 

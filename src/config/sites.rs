@@ -1,6 +1,8 @@
-//! One file for both mirrors of a pair. Its tables describe one direction. At the other site the
-//! clusters change places, and `[site.NAME]` has the keys that differ. Must not read the keys:
-//! `keys` does.
+//! Lets the two sites of a pair (two mirrors in opposite directions) share one configuration file.
+//! The file describes one direction. When it is read for the other site, source and destination are
+//! swapped. In either case, the settings in `[site.NAME]` then override the shared ones.
+//!
+//! This module only rearranges the raw TOML tables. `keys` parses them afterwards.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -24,7 +26,7 @@ pub(crate) enum SiteError {
     UnknownName { name: String, allowed: String },
 }
 
-/// `eu-to-us` becomes `us-to-eu`.
+/// The default name of the reverse mirror: `east-to-west` becomes `west-to-east`.
 pub fn way_back(name: &str) -> String {
     match name.split_once("-to-") {
         Some((from, to)) if !from.is_empty() && !to.is_empty() => format!("{to}-to-{from}"),
@@ -61,7 +63,8 @@ fn set_text(table: &mut DeTable<'_>, key: &'static str, text: String) {
     );
 }
 
-/// The keys of `over` win. Tables that both have are merged key by key.
+/// Merges `over` into `into`, and `over` takes precedence. Tables that both have are merged key by
+/// key.
 fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
     for (key, mut value) in over {
         match (into.get_mut(&key).and_then(as_table), as_table(&mut value)) {
@@ -71,7 +74,8 @@ fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
     }
 }
 
-/// Turns the tables of one mirror into those of its way back. `None` if a value has the wrong type.
+/// Turns the tables of a mirror into those of its reverse mirror. `None` if a value has the wrong
+/// type.
 pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     let mirror = table(root, &["mirror"])?;
     let name = text_of(mirror, "name")?;
@@ -79,8 +83,8 @@ pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     set_text(mirror, "name", pair);
     set_text(mirror, "pair", name);
 
-    // The controllers in [destination.takeover] are those of the old destination. So the way back
-    // has neither that table, nor the method that needs it.
+    // The controllers in [destination.takeover] belong to the old destination. So the reverse
+    // mirror gets neither that table nor the fill method that needs it.
     let fill = mirror.get_mut("fill").and_then(as_table);
     if let Some(fill) = fill
         && text_of(fill, "method").as_deref() == Some("takeover")
@@ -91,7 +95,7 @@ pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     let destination = table(root, &["destination"])?;
     destination.remove("takeover");
 
-    // The other keys of the old source, such as its cluster id, do not describe the new one.
+    // The other settings of the old source, such as its cluster ID, do not apply to the new one.
     let mut new_source = DeTable::new();
     for key in ["name", "bootstrap_servers", "security"] {
         new_source.extend(destination.remove_entry(key));
@@ -107,8 +111,8 @@ pub(crate) fn source_name(root: &mut DeTable<'_>) -> Option<String> {
     text_of(as_table(mirror.get_mut("source")?)?, "name")
 }
 
-/// Makes the tables those of `site`; by default it is the destination. Returns the other site, if
-/// the file is that of a pair.
+/// Rewrites the tables for `site`, which defaults to the destination. Returns the other site, if
+/// the file is a pair configuration.
 pub(crate) fn resolve(
     root: &mut DeTable<'_>,
     site: Option<&str>,
@@ -158,7 +162,8 @@ pub(crate) fn resolve(
     Ok(Some(other_site))
 }
 
-/// Names the way back, and lets both directions repair a copy that differs from its source.
+/// Adds the defaults of a pair: the name of the reverse mirror, and a policy that lets both
+/// directions repair a diverged topic.
 fn add_defaults(root: &mut DeTable<'_>) -> Option<()> {
     let can_truncate = table(root, &["destination"])?.contains_key("takeover");
     let mirror = table(root, &["mirror"])?;
@@ -191,7 +196,7 @@ mirror.source.cluster_id = "U"
 "#;
 
     #[test]
-    fn each_site_gets_its_direction_and_its_keys() {
+    fn each_site_gets_its_own_direction_and_settings() {
         for (site, wanted, policy) in [
             (
                 None,
@@ -232,7 +237,7 @@ mirror.source.cluster_id = "U"
     }
 
     #[test]
-    fn a_fault_has_its_place_in_the_file() {
+    fn site_errors_report_their_position_or_cause() {
         for (old, new, site, wanted) in [
             ("900", "-1", "eu", "f:7:63: destination.takeover.broker_id"),
             ("", "", "asia", "no cluster has the name \"asia\""),

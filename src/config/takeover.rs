@@ -1,4 +1,6 @@
-//! `[destination.takeover]`: truemirror as a broker of the destination. Must not open the port.
+//! Parses `[destination.takeover]`. In a takeover, truemirror briefly joins the destination cluster
+//! as a broker, to truncate a log or skip offsets. This table says how to reach the controllers,
+//! and how the other brokers reach truemirror.
 
 use std::net::SocketAddr;
 
@@ -19,18 +21,18 @@ pub struct Takeover {
     pub broker_id: i32,
     /// Where the other brokers reach this process.
     pub bind: SocketAddr,
-    /// The address that the other brokers get. By default the address of `bind`.
+    /// The address that is advertised to the other brokers. Default: the address of `bind`.
     pub advertised: Address,
-    /// TLS and login at the controllers.
+    /// TLS and authentication for the controllers.
     pub security: Security,
-    /// Our certificate, for brokers that use TLS among themselves.
+    /// Our certificate, if the inter-broker listener uses TLS.
     pub tls: Option<ServerTls>,
-    /// The login that the brokers use among themselves.
+    /// The credentials for inter-broker authentication.
     pub sasl: Option<Login>,
 }
 
-/// The address of this host, if `bind` has all addresses. A pod learns its address only when it
-/// starts.
+/// The environment variable with this host's address, used if `bind` is a wildcard address. A pod
+/// learns its address only when it starts.
 const HOST: &str = "TRUEMIRROR_HOST";
 
 /// Reads the table, if it is there.
@@ -69,7 +71,7 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     })
 }
 
-/// Brokers cannot call 0.0.0.0, so that address needs another name for this host.
+/// Brokers cannot connect to 0.0.0.0, so a wildcard address needs a separate name for this host.
 fn read_bind(section: &Section<'_>, has_host_name: bool) -> Option<SocketAddr> {
     const EXAMPLE: &str = "\"10.0.0.5:9095\"";
     let text = section.required_text("bind", EXAMPLE)?;

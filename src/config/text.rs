@@ -1,9 +1,9 @@
-//! Decodes text files: UTF-8 with or without a byte-order mark, and UTF-16 with a byte-order mark.
-//! Must not know keys.
+//! Decodes configuration and properties files in the encodings that editors produce: UTF-8 with or
+//! without a byte-order mark, and UTF-16 with a byte-order mark.
 
 use std::borrow::Cow;
 
-/// Decodes the bytes of a file. The error names the encoding fault and the fix.
+/// Decodes the bytes of a file. The error describes the encoding problem and how to fix it.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, &'static str> {
     if let Some(rest) = bytes.strip_prefix(b"\xff\xfe") {
         return decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned);
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encodings_of_editors_are_read_or_refused_by_name() {
+    fn decodes_common_encodings_and_names_the_problem_with_others() {
         let text = "a = \"ü😀\"\r\n";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
         let little: Vec<u8> = utf16(u16::to_le_bytes);

@@ -1,4 +1,5 @@
-//! The keys of `[mirror.topics]`.
+//! Parses and validates `[mirror.topics]`: which topics a mirror selects, their prefix on the
+//! destination, where mirroring starts, and which topic configs are not copied.
 
 use std::time::UNIX_EPOCH;
 
@@ -19,7 +20,7 @@ pub const CONFIG_EXCLUDE: [&str; 6] = [
     "local.retention.*",
 ];
 
-/// The keys of other tables on which `[mirror.topics]` depends.
+/// The settings of other tables that `[mirror.topics]` depends on.
 #[derive(Clone, Copy)]
 pub(crate) struct OuterKeys<'c> {
     pub(crate) state_topic: &'c str,
@@ -63,8 +64,8 @@ pub(crate) fn read_topics(section: &Section<'_>, outer_keys: OuterKeys<'_>) -> T
         on_unselected: read_on_unselected(section),
     };
 
-    // The stop of a topic hands it to the other mirror of the pair. A typing error in a pattern
-    // must not do that.
+    // Stopping a topic hands it over to the other mirror of the pair. A typo in a pattern must not
+    // cause that.
     if is_paired {
         topics.on_unselected = OnUnselected::Keep;
     }

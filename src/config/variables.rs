@@ -1,11 +1,12 @@
-//! `${...}` in values: truemirror replaces it in properties files, and only explains it in its own
-//! file. Must not show a value.
+//! Handles `${...}` placeholders in values. truemirror resolves them in Kafka properties files, but
+//! not in its own TOML file, where it suggests an alternative instead. The suggestions never quote
+//! a value.
 
 use super::placeholders::resolve;
 use super::properties::Properties;
 
-/// A value of `properties` that is no secret, with its placeholders resolved. The value stays as it
-/// is if that fails.
+/// Resolves the placeholders in a non-secret value of `properties`. If that fails, the value is
+/// returned unchanged.
 pub fn resolved(value: &str, properties: &Properties) -> String {
     match resolve(value, properties) {
         Ok(resolved) => resolved.text.trim().to_owned(),
@@ -13,8 +14,8 @@ pub fn resolved(value: &str, properties: &Properties) -> String {
     }
 }
 
-/// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its
-/// tables.
+/// What to do instead, if the value of `key` contains `${NAME}`. `key` is the bare name, without
+/// its tables.
 pub fn variable_remedy(key: &str, value: &str) -> Option<String> {
     let (_, rest) = value.split_once("${")?;
     if !rest.contains('}') {
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_variable_leads_to_the_key_that_takes_it() {
+    fn a_placeholder_in_toml_gets_a_hint_about_what_to_use_instead() {
         for (key, value, wanted) in [
             ("password_file", "${P}", Some("set password_env ")),
             ("password_env", "${P}", Some("set password_env ")),
