@@ -1,5 +1,6 @@
-//! The ports, clocks, random numbers, workers and standard streams of the machine. A simulation
-//! replaces them for its thread. Must not know their users.
+//! The interface to the host machine: listening ports, clocks, random numbers, worker threads and
+//! standard streams. The other crates go through this one, so that a deterministic simulation can
+//! replace all of these on its own thread.
 
 pub mod random;
 #[cfg(any(test, feature = "testing"))]
@@ -53,8 +54,8 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, peer) = listener.accept().await?;
-                // Responses are whole frames, so waiting for more bytes gains nothing. If the peer
-                // is gone, the first read says so.
+                // Responses are written as whole frames, so Nagle's algorithm gains nothing. If the
+                // peer has disconnected, the first read reports it.
                 stream.set_nodelay(true).ok();
                 Ok((Box::new(stream), peer))
             }
@@ -93,7 +94,7 @@ pub fn boot_time() -> Duration {
     if let Some(now) = simulated::now() {
         return now;
     }
-    // The system's answer is never negative.
+    // The system never returns a negative time.
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 

@@ -1,4 +1,5 @@
-//! Random numbers for jitter, orders and names. A simulation seeds them. Must not make secrets.
+//! Random numbers for jitter, shuffling and generated names. A simulation seeds them to make its
+//! runs repeatable, so do not use them for secrets.
 
 use rand::distr::{Distribution, StandardUniform};
 use rand::seq::SliceRandom;
@@ -33,7 +34,7 @@ thread_local! {
         const { std::cell::Cell::new(None) };
 }
 
-/// Fixes all numbers of this thread.
+/// Makes all random numbers on this thread deterministic.
 #[cfg(any(test, feature = "testing"))]
 pub fn set_seed(seed: u64) {
     SEEDED.set(Some(rand::SeedableRng::seed_from_u64(seed)));

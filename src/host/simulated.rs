@@ -1,5 +1,5 @@
-//! A machine in memory for one thread: pipes instead of sockets, tokio's clock instead of the
-//! system's, and captured output.
+//! An in-memory host for simulation tests, local to one thread. It uses pipes instead of sockets
+//! and tokio's clock instead of the system clock, and it captures stdout and stderr.
 
 #![allow(clippy::unwrap_used, reason = "only simulations call this code")]
 
@@ -19,8 +19,8 @@ const START: Duration = Duration::from_secs(1_800_000_000);
 /// The bytes that a connection buffers in each direction.
 const PIPE_BYTES: usize = 1 << 20;
 
-/// Stands between a caller and a port, and can delay or cut the connection. Gets the port and the
-/// caller's end of a new connection, and returns the stream that the caller uses in its place.
+/// A hook between a client and a port that can delay or drop the connection. It receives the port
+/// and the client's end of a new connection, and returns the stream that the client uses instead.
 type Network = fn(u16, DuplexStream) -> DuplexStream;
 
 struct Machine {

@@ -1,5 +1,6 @@
-//! The threads for long computations, so that these block no task of the runtime. All mirrors of
-//! the process share them. Must not know the jobs.
+//! Runs CPU-heavy jobs, such as re-encoding batches, on worker threads so that they do not block
+//! the async runtime. All mirrors of the process share two pools: one for partitions that are
+//! caught up, and one for those that lag.
 
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -12,9 +13,9 @@ use tokio::sync::Semaphore;
 /// Each pool has [`count`] workers, so a short job never waits for the end of a long job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
-    /// For partitions that keep up.
+    /// For partitions that are caught up.
     Current,
-    /// For partitions that are behind.
+    /// For partitions that are lagging.
     Backlog,
 }
 
@@ -27,7 +28,7 @@ pub fn count() -> usize {
 }
 
 /// Runs `job` on the next free worker. Returns its result and its CPU time, or `None` if it
-/// panicked. A job that has begun runs to its end.
+/// panicked. Once started, a job cannot be cancelled.
 pub async fn run<T: Send + 'static>(
     pool: Pool,
     job: impl FnOnce() -> T + Send + 'static,
