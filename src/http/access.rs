@@ -1,5 +1,5 @@
-//! Protects the HTTP endpoint with TLS and a bearer token. Must not know the paths. Must never show
-//! a token.
+//! Protects the HTTP endpoint with TLS and a bearer token. `endpoint` decides which paths need the
+//! token. Tokens never appear in logs or errors.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use truemirror_security::{FileError, TlsServer, Watched, read_secret};
 /// How the endpoint is secured; by default not at all.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// TLS for every connection; `None`: the endpoint speaks without it.
+    /// TLS for every connection. `None` means plain HTTP.
     pub tls: Option<TlsServer>,
     /// The token that requests must carry. The status page, `/livez` and `/readyz` need none.
     pub token: Option<BearerToken>,
@@ -26,11 +26,11 @@ pub struct BearerToken {
 }
 
 impl BearerToken {
-    /// Reads the token. Blocks for as long as the file system does.
+    /// Reads the token, with blocking file I/O.
     ///
     /// # Errors
-    /// If there is no token, or if no header can carry it. A later error of the file is tolerated:
-    /// the former token stays in use.
+    /// If there is no token, or it is not valid in an HTTP header. If the file becomes invalid
+    /// later, the previous token stays in use.
     pub fn new(source: &SecretSource) -> Result<Self, FileError> {
         let files = source.file().map(Path::to_owned).into_iter().collect();
         let source = source.clone();
@@ -40,7 +40,7 @@ impl BearerToken {
         Ok(Self { digest })
     }
 
-    /// True if a request with these headers carries the token that the file has now.
+    /// True if these request headers carry the current token.
     pub(super) async fn admits(&self, headers: &HeaderMap) -> bool {
         let header = headers.get(AUTHORIZATION);
         let Some(presented) = header.and_then(|header| bearer_credentials(header.as_bytes()))
@@ -58,8 +58,8 @@ impl BearerToken {
     }
 }
 
-/// The credentials of an Authorization header of the scheme Bearer, whose name may be written in
-/// any case (RFC 9110, 11.1).
+/// The credentials in an Authorization header with the Bearer scheme. The scheme name is
+/// case-insensitive (RFC 9110, 11.1).
 fn bearer_credentials(header: &[u8]) -> Option<&[u8]> {
     let (scheme, rest) = header.split_at_checked(b"Bearer ".len())?;
     scheme
@@ -78,7 +78,7 @@ struct TokenDigest {
 impl TokenDigest {
     fn read(source: &SecretSource) -> Result<Self, FileError> {
         let token = read_secret(source).map_err(|error| FileError::new(&error))?;
-        // Otherwise every request would be refused, and nobody would know why.
+        // Otherwise every request would be rejected for no apparent reason.
         if !token.expose().bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(FileError::of(format!(
                 "{source} does not contain a bearer token, which is one line of printable ASCII \
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_is_of_the_scheme_bearer_or_nothing() {
+    fn extracts_credentials_only_from_a_bearer_authorization_header() {
         for (header, wanted) in [
             ("Bearer abc", Some("abc")),
             ("bearer  abc ", Some("abc")),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_fits_no_header_is_refused_and_not_shown() {
+    fn a_token_that_is_invalid_in_a_header_is_rejected_without_being_shown() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         for (content, part) in [

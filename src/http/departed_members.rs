@@ -1,4 +1,6 @@
-//! Processes that have left the group. The group itself forgets them. Must not read a clock.
+//! Remembers which truemirror processes have recently left the Kafka group that they share, so that
+//! the status page can show them as missing. The group itself forgets its former members. The
+//! caller passes in the current time.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -6,10 +8,11 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-/// An operator may have removed the process on purpose.
+/// A missing process is eventually forgotten, because an operator may have removed it on purpose.
 const REMEMBERED_FOR: Duration = Duration::from_secs(6 * 3600);
 
-/// Never has more names than the largest group had members.
+/// The present and missing members. Together they never exceed the largest size that the group has
+/// had.
 #[derive(Debug, Default)]
 pub(super) struct DepartedMembers {
     present: BTreeSet<String>,
@@ -27,7 +30,7 @@ impl DepartedMembers {
     /// Records the current members. A new name replaces a missing one: a container can return under
     /// another name.
     pub(super) fn update(&mut self, members: BTreeSet<String>, now: Instant) {
-        // This process is outside the group itself.
+        // This process is not currently in the group itself, so it knows nothing about the others.
         if members.is_empty() {
             return;
         }

@@ -1,5 +1,6 @@
-//! Responds to one request: checks its token, and builds the body for its path. Must not know
-//! connections.
+//! Handles one HTTP request: checks its bearer token, routes it by path, and builds the response
+//! (metrics, health checks, the JSON API or the status page). Connections are handled by the
+//! caller.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -71,8 +72,8 @@ impl Endpoint {
     ) -> Response<Full<Bytes>> {
         let path = uri.path();
         let is_page = path == "/" && page::is_wanted(headers);
-        // Kubernetes and health checks have no token. The page holds no data, and asks its reader
-        // for the token.
+        // Kubernetes probes and health checks have no token. The status page contains no data
+        // itself, and prompts the user for the token.
         let is_public = is_page || matches!(path, "/livez" | "/readyz");
         if let Some(token) = &self.token
             && !is_public
@@ -140,8 +141,8 @@ impl Endpoint {
             return not_found();
         };
 
-        // A misspelt parameter must not get the answer for all topics. No character of a topic's
-        // name needs percent-encoding.
+        // A misspelt parameter must not return the result for all topics. Topic names never need
+        // percent-encoding.
         let topic = match query.map(|query| query.strip_prefix("topic=")) {
             None => None,
             Some(Some(name)) if is_topic_name(name) => Some(name.to_owned()),
@@ -203,8 +204,8 @@ impl Endpoint {
     where
         F: FnOnce() -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
-        // The guard stays until the work is done. If a client hangs up, a second gathering must not
-        // start beside the first.
+        // Hold the guard until the work is done. Even if the client disconnects, a second job must
+        // not start while the first is still running.
         let guard = Arc::clone(&self.one_at_a_time).lock_owned().await;
         let task = tokio::task::spawn_blocking(move || {
             let result = work();
@@ -248,8 +249,8 @@ pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Refuses a request without the token. The response is the same for every path, so it does not
-/// show which paths exist.
+/// Rejects a request without the token. The response is the same for every path, so it does not
+/// reveal which paths exist.
 fn unauthorized() -> Response<Full<Bytes>> {
     let message =
         "needs the header Authorization: Bearer TOKEN, with the token of http.token_file\n";

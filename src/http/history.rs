@@ -1,5 +1,5 @@
-//! Lag and throughput of the last hours, for the charts of the page. Must not keep more than a
-//! fixed number of samples.
+//! Samples each mirror's lag and throughput every 15 seconds, for the charts on the status page. It
+//! keeps the last six hours in memory, and serves them as the JSON of `/api/v1/history`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 /// Six hours. A mirror takes about 100 KiB.
 const KEPT_SAMPLES: usize = 1440;
 
-/// The samples of each mirror, by its name, and the processes that earlier samples had.
+/// The samples of each mirror by name, and the processes that have left the group.
 #[derive(Debug, Default)]
 pub(super) struct History {
     mirrors: Mutex<BTreeMap<String, Series>>,
@@ -45,7 +45,7 @@ struct Lag {
     /// The sum of the known lags. `None` if no partition counts, or if the sum is 0 and a lag is
     /// unknown.
     records: Option<i64>,
-    /// True if the lag of a partition is unknown: the sum is the least that it can be.
+    /// True if the lag of a partition is unknown, so the sum is only a lower bound.
     is_minimum: bool,
     /// The largest lag.
     seconds: Option<f64>,
@@ -85,7 +85,7 @@ impl Series {
             })
             .collect();
 
-        // A new partition counts from 0, and so does one that has begun anew.
+        // A new partition counts from 0, and so does one whose counter was reset.
         let new_records = counted.iter().map(|(key, count)| {
             let before = self.counted.get(key).filter(|before| *before <= count);
             count.saturating_sub(before.copied().unwrap_or_default())
@@ -182,7 +182,7 @@ impl History {
     }
 }
 
-/// Rounds to one digit: more digits would be most of the response.
+/// Rounds to one decimal place. Further digits would make up most of the response.
 fn rounded(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_lag_is_no_zero() {
+    fn an_unknown_lag_is_not_reported_as_zero() {
         use PartitionState::{Failed, Mirroring, Stopped};
         for (reachable, lags, records, is_minimum) in [
             (true, &[(Mirroring, Some(0), 0)][..], Some(0), false),
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_throughput_counts_new_records_and_the_oldest_samples_go() {
+    fn throughput_counts_new_records_and_the_oldest_samples_are_dropped() {
         let history = History::default();
         let start = Instant::now();
         let add = |at: u64, counts: &[u64]| {
@@ -290,7 +290,7 @@ mod tests {
         };
         add(0, &[1_000]);
         add(10, &[1_100]);
-        // The first partition has begun anew, and the second is new.
+        // The counter of the first partition was reset, and the second partition is new.
         add(20, &[40, 10]);
         add(30, &[40]);
         let json = read(31);

@@ -1,5 +1,6 @@
-//! The HTTP endpoint for people and Prometheus. Must not change anything, and only
-//! `/api/v1/readiness` may wait for a Kafka cluster.
+//! The read-only HTTP server for Prometheus, health checks, the JSON API and the status page. This
+//! file accepts connections and enforces their limits and timeouts. `endpoint` handles the
+//! requests.
 
 mod access;
 mod departed_members;
@@ -37,13 +38,13 @@ pub use self::sources::{
     StatusSource,
 };
 
-/// Most connections at the same time. Each costs memory, and more are only needed by clients that
-/// never close theirs. One address gets at most half of them, so that monitoring still finds a
-/// slot. At either limit a new connection replaces the oldest idle connection.
+/// The maximum number of concurrent connections. Each costs memory, and only clients that never
+/// close theirs need more. One address gets at most half of them, so that monitoring can still
+/// connect. At either limit, a new connection replaces the oldest idle one.
 const MAX_CONNECTIONS: usize = 64;
 /// Time limit for everything before the first byte of a request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for the head of a request, and for the silence between two requests.
+/// Time limit for reading the head of a request, and for the idle time between two requests.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest head of a request. hyper's own minimum is 8 KiB.
 const MAX_HEAD_BYTES: usize = 16 << 10;
@@ -54,8 +55,8 @@ const MAX_AGE: Duration = Duration::from_secs(300);
 const DRAIN: Duration = Duration::from_secs(2);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the clients that `access` lets in on `listener`, until `stop`. Responses in progress then
-/// get a moment to finish.
+/// Serves the clients that `access` allows on `listener`, until `stop` is cancelled. Responses in
+/// progress then get a moment to finish.
 ///
 /// # Cancel safety
 /// Dropping the future closes the listener and all connections at once.
@@ -92,7 +93,8 @@ pub async fn serve(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Mostly there are no file descriptors left: connections that end free some.
+                // Usually the process is out of file descriptors, which closing connections will
+                // free.
                 warn!(%error, "http cannot accept a connection");
                 tokio::select! {
                     () = stop.cancelled() => break,
@@ -144,7 +146,7 @@ async fn drain(mut connections: JoinSet<()>) {
     }
 }
 
-/// Makes the TLS handshake if the endpoint has TLS, and serves the connection.
+/// Performs the TLS handshake if the endpoint has TLS, and serves the connection.
 async fn serve_client(
     stream: TcpStream,
     tls: Option<TlsServer>,
@@ -162,7 +164,7 @@ async fn serve_client(
     };
     match handshake {
         Ok(Ok(stream)) => serve_connection(stream, permit, endpoint, stop).await,
-        // Port scanners and other clients cause this all the time: it is not worth a warning.
+        // Port scanners and other clients cause this all the time, so it is not worth a warning.
         Ok(Err(fault)) => debug!(%fault, "http connection without a TLS handshake"),
         Err(_) => debug!("http connection whose TLS handshake took too long"),
     }
@@ -313,7 +315,7 @@ mod tests {
         }
     }
 
-    /// Head with the status line, body.
+    /// Returns the response head, including the status line, and the body.
     async fn request(addr: SocketAddr, line: &str) -> (String, String) {
         let stream = TcpStream::connect(addr).await.unwrap();
         request_over(stream, line, "").await
@@ -404,7 +406,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn browsers_get_the_page_without_the_token_and_others_the_paths() {
+    async fn browsers_get_the_status_page_without_a_token_and_other_clients_the_path_list() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "t").unwrap();
         let token = BearerToken::new(&SecretSource::File(file.path().to_owned())).unwrap();
@@ -439,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn only_clients_that_accept_gzip_get_it() {
+    fn responses_are_compressed_only_for_clients_that_accept_gzip() {
         for (accepted, wanted) in [
             ("gzip", true),
             ("deflate, GZIP;q=0.5", true),
@@ -455,7 +457,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_name_of_a_topic_narrows_the_active_cluster() {
+    async fn the_active_cluster_path_accepts_only_a_single_topic_parameter() {
         let running = start(&[]).await;
         for (query, status, body) in [
             ("", "200", "null"),
@@ -470,7 +472,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn not_ready_says_what_is_missing() {
+    async fn readyz_lists_the_unmet_conditions() {
         let running = start(&["destination: no broker answers"]).await;
         let (head, body) = request(running.addr, "GET /readyz").await;
         assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
@@ -479,7 +481,7 @@ mod tests {
         assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
     }
 
-    /// As many connections as this address gets.
+    /// Opens as many connections as one address is allowed.
     async fn hold_all(addr: SocketAddr) -> Vec<TcpStream> {
         let mut held = Vec::new();
         for _ in 0..MAX_CONNECTIONS / 2 {
@@ -512,7 +514,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stopping_ends_idle_connections_and_the_server() {
+    async fn shutdown_closes_idle_connections_and_stops_the_server() {
         let mut running = start(&[]).await;
         let mut idle = TcpStream::connect(running.addr).await.unwrap();
         idle.write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -598,7 +600,7 @@ mod tests {
         }
     }
 
-    /// A certificate for localhost in `dir`, which is its own authority.
+    /// Writes a self-signed certificate for localhost to `dir`.
     fn certificate(dir: &Path) -> ServerTls {
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let cert_file = dir.join("tls.crt");
@@ -627,7 +629,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tls_uses_the_current_certificate_and_refuses_plain_requests() {
+    async fn tls_uses_the_current_certificate_and_rejects_plain_requests() {
         let dir = tempfile::tempdir().unwrap();
         let tls = certificate(dir.path());
         let told = Arc::new(std::sync::atomic::AtomicU32::new(0));
@@ -647,7 +649,7 @@ mod tests {
             let (head, body) = request_over(stream.unwrap(), "GET /metrics", "").await;
             assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
             assert!(body.contains("truemirror_memory_held_bytes 77\n"));
-            // The next certificate: the client trusts only this one.
+            // Rotate the certificate. The next client trusts only the new one.
             certificate(dir.path());
         }
         assert_eq!(told.load(std::sync::atomic::Ordering::Relaxed), 2);
@@ -669,7 +671,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connections_without_a_handshake_are_counted_and_closed_in_time() {
+    async fn connections_without_a_tls_handshake_count_toward_the_limit_and_time_out() {
         let dir = tempfile::tempdir().unwrap();
         let tls = certificate(dir.path());
         let access = Access {
@@ -678,7 +680,7 @@ mod tests {
         };
         let running = start_with(&[], access).await;
         let mut held = hold_all(running.addr).await;
-        // Their time passes at once.
+        // Pause the clock, so that their timeout expires immediately.
         tokio::time::pause();
         let mut rest = Vec::new();
         held[0].read_to_end(&mut rest).await.unwrap();
@@ -690,7 +692,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_never_sends_a_head_is_closed() {
+    async fn a_client_that_never_completes_its_request_head_is_disconnected() {
         let running = start(&[]).await;
         let mut silent = TcpStream::connect(running.addr).await.unwrap();
         silent.write_all(b"GET /li").await.unwrap();

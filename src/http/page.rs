@@ -1,5 +1,6 @@
-//! The status page: one document with its style and script inside. Must hold no data, and nothing
-//! else may run in it.
+//! Builds the HTML status page: a single document with its CSS and JavaScript inlined. The document
+//! contains no cluster data, which the script loads from the JSON API. A Content Security Policy
+//! prevents any other script from running.
 
 use std::sync::LazyLock;
 
@@ -35,7 +36,7 @@ const SCRIPT: &str = concat!(
     include_str!("page/applications.js"),
     include_str!("page/main.js"),
 );
-/// The page shows the remedies of this table.
+/// The manual's table of reason codes, from which the page takes its remedies.
 const FAILURES: &str = include_str!("../../docs/reference/reasons.md");
 
 struct Page {
@@ -63,7 +64,8 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
     }
 });
 
-/// The script's constants: the rules of the codes that it needs, and the wording of stored reasons.
+/// The constants for the script: the reason codes in each category that it handles specially, and
+/// the current wording of stored reasons.
 fn constants() -> String {
     let names = |fits: fn(Rules) -> bool| -> Vec<&str> {
         let codes = Code::ALL.iter().filter(|code| fits(code.rules()));
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_stay_in_their_elements() {
+    fn inlined_script_and_style_cannot_break_out_of_their_elements() {
         let script = constants() + SCRIPT;
         for part in [STYLE, &script, FAILURES] {
             for end in ["</s", "<!--", "{{"] {
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_loads_nothing_from_elsewhere() {
+    fn the_page_loads_no_external_resources() {
         let own = [FRAME, STYLE, SCRIPT].concat();
         for (at, _) in own.match_indices("://") {
             assert!(

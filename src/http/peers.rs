@@ -1,5 +1,6 @@
-//! The JSON of `/api/v1/peers`: the figures of the other processes, with the field names of the
-//! status. Must not send requests.
+//! Builds the JSON of `/api/v1/peers`: the state and lag of the partitions that the other
+//! truemirror processes own. It converts their DescribeClusterMirrors responses, which the caller
+//! has fetched, to the field names of `/api/v1/status`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +115,7 @@ fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> Par
     }
 }
 
-/// The protocol has -1 for an unknown figure.
+/// The protocol uses -1 for an unknown value.
 fn known(figure: i64) -> Option<i64> {
     (figure >= 0).then_some(figure)
 }

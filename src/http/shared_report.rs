@@ -1,4 +1,5 @@
-//! Lets all readers of a report share one inspection of the clusters.
+//! Caches a JSON report, such as that of `/api/v1/readiness`, for one second. Building a report
+//! queries the Kafka clusters, so concurrent HTTP requests share a single result.
 
 use std::time::Duration;
 
@@ -8,15 +9,15 @@ use tokio::time::Instant;
 
 use super::sources::ReportSource;
 
-/// How long one inspection serves all readers.
+/// How long a report is reused.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
-/// The last report, with its time.
+/// The last report, and when it was built.
 #[derive(Default)]
 pub(super) struct SharedReport(Mutex<Option<(Instant, Bytes)>>);
 
 impl SharedReport {
-    /// The lock stays during an inspection, so that other readers wait for its result.
+    /// Holds the lock while the report is built, so that other readers wait for the same result.
     pub(super) async fn read(&self, inspect: Option<&ReportSource>) -> Option<Bytes> {
         let mut last = self.0.lock().await;
         if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= MAX_AGE) {

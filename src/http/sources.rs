@@ -1,4 +1,5 @@
-//! The functions through which the endpoint reads the state of the process.
+//! The callbacks through which the HTTP endpoint gets its data. The daemon provides them, so this
+//! crate needs no knowledge of mirrors or clusters.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::peers::PeerResponse;
 /// at most.
 pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 
-/// Requests the figures of the other processes. Must end within seconds.
+/// Requests the status of the other processes. Must complete within seconds.
 pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerResponse>> + Send + Sync>;
 
 /// Returns whether the process can do its work. Must be quick.
@@ -38,7 +39,7 @@ pub struct Readiness {
     pub missing: Vec<String>,
 }
 
-/// Where the endpoint gets what it shows.
+/// The data sources of the endpoint.
 #[derive(Clone)]
 pub struct Sources {
     /// The metrics.
@@ -51,11 +52,11 @@ pub struct Sources {
     pub status: StatusSource,
     /// For `/api/v1/peers`.
     pub peers: PeersSource,
-    /// For `/api/v1/status`: why the state topic takes no writes.
+    /// For `/api/v1/status`: why writes to the state topic are failing.
     pub state_error: Option<watch::Receiver<Option<String>>>,
-    /// For `/api/v1/readiness`. Without it the response has no mirror.
+    /// For `/api/v1/readiness`. Without it, the response lists no mirrors.
     pub verdicts: Option<ReportSource>,
-    /// For `/api/v1/applications`, likewise.
+    /// For `/api/v1/applications`. Without it, the response is an empty list.
     pub applications: Option<ReportSource>,
     /// For `/api/v1/active`. Without it the path does not exist.
     pub active: Option<ActiveSource>,

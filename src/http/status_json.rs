@@ -1,4 +1,5 @@
-//! The JSON of `/api/v1/status`. Must not compute: every number comes from the snapshot.
+//! Defines the JSON of `/api/v1/status`, and fills it from a `Status` snapshot of this process. It
+//! only maps fields, and computes no values of its own.
 
 use serde::Serialize;
 use truemirror_domain::reasons::Reason;
@@ -118,7 +119,7 @@ struct HeldConfigJson<'s> {
     differs: bool,
 }
 
-/// A partition that another process copies, or none.
+/// A partition that another process owns, or that has no owner.
 #[derive(Serialize)]
 struct OtherPartitionJson<'s> {
     topic: &'s str,
@@ -140,13 +141,13 @@ pub(super) struct ReasonJson {
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason_code: Option<String>,
-    /// A repair runs, and needs no operator.
+    /// A repair is in progress, and needs no operator action.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     under_repair: bool,
 }
 
 impl ReasonJson {
-    /// Splits a reason, in the form that the state topic has, into its message and its code.
+    /// Splits a reason, as it is stored in the state topic, into its message and its code.
     pub(super) fn of(stored: Option<&str>) -> Self {
         let reason = stored.map(reason_text::decode);
         let reason = reason.as_ref();
@@ -259,7 +260,7 @@ fn cluster(cluster: &ClusterStatus) -> ClusterJson<'_> {
     }
 }
 
-/// `recorded` is what the state topic has of this mirror.
+/// `recorded` is this mirror's state in the state topic.
 fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) -> MirrorJson<'s> {
     let own_partition = |status: &'s PartitionStatus| {
         let desired = recorded.and_then(|recorded| recorded.topics.get(&status.topic));
