@@ -1,4 +1,6 @@
-//! Reads the ACLs and the SCRAM users of a cluster. Must not compare them.
+//! Reads the ACLs and the SCRAM users of one cluster, so that the caller can compare them with
+//! those of the other cluster. A failed read returns `Unread`, which says why the facts are
+//! unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_wire::error_code::ErrorCode;
 
-/// Who may do what at a cluster.
+/// The ACLs and users of a cluster.
 pub struct Access {
     /// `None` without an authorizer.
     pub acls: Option<BTreeSet<AclRule>>,
@@ -47,7 +49,7 @@ pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
 
     let users = match describe_scram_users(&connection, request_timeout).await {
         Ok(users) => Some(users),
-        // Brokers with KRaft have neither this request nor SCRAM users before Kafka 3.5.
+        // Before Kafka 3.5, KRaft brokers support neither this request nor SCRAM users.
         Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Some(BTreeMap::new()),
         Err(_) => None,
     };

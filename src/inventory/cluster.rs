@@ -1,4 +1,6 @@
-//! Reads facts about one cluster, each within a time limit. Must not judge a fact.
+//! Reads facts about one cluster: its topics, configs and authorizer settings, and the truemirror
+//! processes that run there. Every step has a time limit. A read that fails returns `Unread` with
+//! the cause, so that callers can tell an unknown fact from an absent one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -31,7 +33,7 @@ pub type TopicConfig = (Arc<str>, &'static str);
 #[derive(Clone, Copy)]
 pub struct ClusterReader<'c> {
     pub cluster: &'c Cluster,
-    /// The time limit of each step that asks the cluster.
+    /// The time limit for each step that queries the cluster.
     pub time_limit: Duration,
 }
 
@@ -53,8 +55,8 @@ impl ClusterReader<'_> {
         }
     }
 
-    /// Asks for `topics`, and for the members of truemirror's `group`. Only a request for all topics
-    /// gives a listing, and also reads the ACLs.
+    /// Requests the metadata of `topics`, and the members of truemirror's own `group`. Only a
+    /// request for all topics yields a listing, and also reads the ACLs.
     #[truemirror_host::boxed]
     pub async fn facts(
         &self,
@@ -138,7 +140,7 @@ impl ClusterReader<'_> {
         ))
     }
 
-    /// The cause for a broker's error code. A denial does not pass by itself.
+    /// The cause for a broker's error code. An authorization failure is not transient.
     pub(crate) fn rejected(&self, subject: &str, code: ErrorCode) -> Unread {
         let cause = self.unread(subject, code);
         match code {
@@ -181,7 +183,7 @@ impl ClusterReader<'_> {
             .collect()
     }
 
-    /// Those of `scopes` whose groups the cluster hides from truemirror.
+    /// The `scopes` whose groups truemirror is not authorized to describe.
     pub async fn hidden_groups(&self, scopes: Vec<Scope>) -> Result<Vec<Scope>, Unread> {
         let probing = hidden_scopes(self.cluster, scopes, self.request_timeout());
         self.read("which groups truemirror may describe", probing)
@@ -254,7 +256,7 @@ impl ClusterReader<'_> {
         })
     }
 
-    /// The cluster's decision about a resource that has none of its `acls`.
+    /// Whether the cluster allows access to a resource that none of its `acls` covers.
     #[truemirror_host::boxed]
     pub async fn default_access(&self, acls: &Acls) -> Result<DefaultAccess, Unread> {
         match self.shown_settings().await.map(|shown| shown.without_acl) {
@@ -267,7 +269,8 @@ impl ClusterReader<'_> {
     async fn shown_settings(&self) -> Result<Settings, Unread> {
         let configs = self.broker_configs().await?;
 
-        // A service can filter the settings that it shows. A missing key proves nothing then.
+        // A managed service may filter the settings that it shows, so a missing setting proves
+        // nothing.
         if !configs.contains_key("authorizer.class.name") {
             return Ok(Settings::default());
         }

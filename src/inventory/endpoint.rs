@@ -1,4 +1,5 @@
-//! The settings with which a command connects to a cluster. Must not send requests.
+//! Collects the connection settings for the source or the destination from the configuration, and
+//! turns them into options for the Kafka client. Commands use this to connect to a cluster.
 
 use truemirror_config::{Config, Connection, Mirror, Security};
 use truemirror_domain::address::Address;

@@ -1,4 +1,6 @@
-//! The first facts about a cluster, as plain values. Must not hold a connection.
+//! The basic facts about a cluster that every inspection starts with: its identity, topics, ACLs
+//! and truemirror processes. They are plain values without a connection. A `Seen` value is known,
+//! absent, or unknown with a cause.
 
 use std::sync::Arc;
 
@@ -11,20 +13,20 @@ use truemirror_kafka::membership::described::DescribedMember;
 use super::access::Access;
 
 pub struct ClusterFacts {
-    /// The cluster in a sentence.
+    /// The cluster's name as it appears in messages.
     pub name: String,
     pub bootstrap_servers: Vec<String>,
     pub tools: Tools,
     /// `None` until the cluster has responded for the first time.
     pub cluster_id: Option<Arc<str>>,
-    /// Its address now leads to a cluster with another id.
+    /// True if the bootstrap servers now lead to a cluster with a different ID.
     pub is_replaced: bool,
     /// The response to the first request, which may have named only a few topics.
     pub contact: Seen<Arc<Metadata>>,
     pub listing: Seen<Arc<Metadata>>,
     /// The topics that the cluster had when it last responded.
     pub last_listing: Arc<Leaders>,
-    /// The processes of truemirror at this cluster.
+    /// The truemirror processes that run alongside this cluster.
     pub members: Seen<Vec<DescribedMember>>,
     pub access: Seen<Access>,
 }

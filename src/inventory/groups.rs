@@ -1,4 +1,6 @@
-//! Reads the offsets and the members of the groups of a cluster. Must not compare two clusters.
+//! Reads the committed offsets and the members of the consumer groups on one cluster. The result
+//! also records which groups or coordinators could not be read, so that an unread group is never
+//! mistaken for one that does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::cluster::ClusterReader;
 
-/// A group that the cluster does not have.
+/// The state of a group that does not exist on the cluster.
 static ABSENT: GroupState = GroupState {
     offsets: BTreeMap::new(),
     active: None,
@@ -69,7 +71,8 @@ impl Groups {
         }
     }
 
-    /// A group that a complete listing lacks has no offsets and no members.
+    /// The state of `group`. If a complete listing does not contain it, it has no offsets and no
+    /// members.
     pub fn require(&self, group: &Arc<str>) -> Result<&GroupState, Unread> {
         match self.listed.require(group) {
             Err(Unread::NotAsked) => self.coverage.clone().map(|()| &ABSENT),
@@ -95,7 +98,7 @@ impl Groups {
 type GroupResults = BTreeMap<Arc<str>, Result<GroupState, Unread>>;
 
 impl ClusterReader<'_> {
-    /// Each broker has its own time limit, so that a silent one hides only its own groups.
+    /// Each broker has its own time limit, so an unresponsive one affects only its own groups.
     #[truemirror_host::boxed]
     pub async fn groups(&self, is_selected: &(dyn Fn(&str) -> bool + Sync)) -> Groups {
         let brokers: Vec<BrokerId> = self.cluster.leaders().brokers.keys().copied().collect();

@@ -1,8 +1,9 @@
-//! Reads what a cluster and its state topic have, for the daemon and for every command. Each fact
-//! is known, absent, or unknown with its cause. Must not judge a fact, nor change a cluster.
+//! Reads facts about a cluster and its state topic, for the daemon and for every command. Each fact
+//! is known, absent, or unknown with a cause. This crate neither evaluates the facts nor changes a
+//! cluster.
 //!
-//! An inventory is no permission: code that fences, truncates or deletes reads its facts again
-//! right before it acts. Nor is it one moment, so callers choose the order of their reads.
+//! These facts can be stale, so code that fences, truncates or deletes rereads them right before it
+//! acts. They are not an atomic snapshot either, so callers choose the order of their reads.
 
 mod access;
 mod cluster;

@@ -1,4 +1,5 @@
-//! A cluster that has listed its topics, for commands that cannot work without that list.
+//! A cluster together with its topic metadata, for commands that cannot work without that list of
+//! topics. It also reads the cluster's state topic, in which truemirror stores its state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::states::read_states;
 
 pub struct Listed {
     pub cluster: Cluster,
-    /// The time limit of each step that asks the cluster.
+    /// The time limit for each step that queries the cluster.
     pub time_limit: Duration,
     pub listing: Arc<Metadata>,
 }
@@ -31,7 +32,7 @@ impl Listed {
         })
     }
 
-    /// The cluster in a sentence.
+    /// The cluster's name as it appears in messages.
     pub fn name(&self) -> &str {
         self.cluster.name()
     }
@@ -41,7 +42,7 @@ impl Listed {
         read_states(&self.cluster, &self.listing, state_topic, self.time_limit).await
     }
 
-    /// Like [`Self::states`], for a caller to which a cluster without a state topic has no states.
+    /// Like [`Self::states`], but treats a missing state topic as an empty one.
     pub async fn states_or_empty(&self, state_topic: &str) -> Result<ReadModel, Unread> {
         match self.states(state_topic).await {
             Seen::Is(states) => Ok(states),

@@ -1,4 +1,5 @@
-//! Reads where both logs of partitions start and end. Must not compare their records.
+//! Reads the start and end offsets of partitions on both clusters. An *original* is a partition's
+//! log on the source, and a *copy* is its log on the destination. No records are read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Range, RangeInclusive};
@@ -24,23 +25,24 @@ pub type Copies = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 /// The logs of the source whose leader has responded.
 pub type Originals = BTreeMap<TopicPartition, SourceOffsets>;
 
-/// The offsets of a log at the source.
+/// The offsets of a log on the source.
 #[derive(Clone, Copy, Debug)]
 pub struct SourceOffsets {
     pub log_start: i64,
     pub last_stable: i64,
     pub high_watermark: i64,
-    /// The leader has acknowledged the records of `acks=1` up to this offset.
+    /// The log end offset. Records produced with `acks=1` have been acknowledged up to here.
     pub log_end: i64,
 }
 
 impl SourceOffsets {
-    /// The records above the high watermark. No client can read them, so only their offsets count.
+    /// The records above the high watermark. No client can read them, so they are estimated from
+    /// offsets.
     pub fn unreplicated(self) -> Count {
         Count::up_to(self.log_end.saturating_sub(self.high_watermark).max(0))
     }
 
-    /// The offsets of the source behind a copy with this end.
+    /// The source offsets that come after the end of the copy, `copy_end`.
     pub fn behind(self, copy_end: i64) -> Range<i64> {
         // A copy is ahead of the last stable offset if the source has lost its tail.
         let start = copy_end.min(self.last_stable).max(self.log_start);
@@ -48,7 +50,8 @@ impl SourceOffsets {
     }
 }
 
-/// Read the copies before their originals. Then mirroring never puts a copy ahead of its source.
+/// Call this before `read_originals`. In that order, ongoing mirroring can never make a copy appear
+/// to be ahead of its source.
 pub async fn read_copies(
     destination: &Cluster,
     partitions: &[TopicPartition],
@@ -72,8 +75,8 @@ pub async fn read_originals(
     partitions: &[TopicPartition],
     time_limit: Duration,
 ) -> Readings<TopicPartition, SourceOffsets> {
-    // The highest offsets come first, so records that arrive in between look neither unreplicated
-    // nor undecided.
+    // Read the highest offsets first, so that records that arrive in between do not appear to be
+    // unreplicated or part of an open transaction.
     let kinds = [LogEnd, HighWatermark, LogStart, LastStable];
     let to_log = |[log_end, high_watermark, log_start, last_stable]: [i64; 4]| SourceOffsets {
         log_start,
@@ -89,7 +92,7 @@ pub async fn read_originals(
     read(reader, partitions, kinds, to_log).await
 }
 
-/// Each leader has its own time limit, so that a silent broker hides only its own partitions.
+/// Each leader has its own time limit, so an unresponsive broker affects only its own partitions.
 async fn read<const N: usize, L>(
     reader: ClusterReader<'_>,
     partitions: &[TopicPartition],
@@ -104,7 +107,7 @@ async fn read<const N: usize, L>(
     );
     let deadline = Instant::now() + reader.time_limit;
 
-    // If this fails, the partitions stay without a leader, and are reported so.
+    // If this fails, the partitions still have no leader, and are reported as such.
     timeout_at(deadline, find_leaders(reader.cluster, partitions))
         .await
         .ok();
@@ -137,7 +140,8 @@ async fn read<const N: usize, L>(
     logs.collect()
 }
 
-/// The client may forget the leaders of a topic that it does not mirror at any time.
+/// Refreshes missing leaders. The client may drop the metadata of a topic that it does not mirror
+/// at any time.
 async fn find_leaders(cluster: &Cluster, partitions: &[TopicPartition]) {
     let known = cluster.leaders();
     let forgotten: BTreeSet<_> = partitions
@@ -154,7 +158,7 @@ async fn find_leaders(cluster: &Cluster, partitions: &[TopicPartition]) {
     }
 }
 
-/// True if the cluster surely lacks the partition. An error for its topic leaves that open.
+/// True if the partition certainly does not exist. If its topic has an error, that is unknown.
 pub fn lacks_partition(metadata: &Metadata, partition: &TopicPartition) -> bool {
     metadata.topics.get(&partition.topic).is_none_or(|topic| {
         topic.error.is_none() && !topic.partitions.contains_key(&partition.partition)
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_offsets_behind_a_copy_are_those_that_the_source_still_has() {
+    fn the_range_after_a_copy_has_only_offsets_that_the_source_still_has() {
         let cases = [
             ("a lag", [0, 10, 10], 4, 4..10),
             ("equal ends", [0, 10, 10], 10, 10..10),

@@ -1,4 +1,5 @@
-//! Reads a state topic once, to its end. Must not follow it: a running process does.
+//! Reads a cluster's state topic, in which truemirror stores its state, once from start to end.
+//! This gives commands a snapshot. A running process follows the topic continuously instead.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub(crate) async fn read_states(
         name.into(),
         i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         time_limit,
-        // The end of this function drops the reader.
+        // Never cancelled: the reader is dropped when this function returns.
         CancellationToken::new(),
     );
     tokio::select! {
