@@ -1,5 +1,5 @@
-//! The client for Kafka brokers: connections, logins, leaders and requests. Must not decide
-//! anything about mirroring.
+//! truemirror's Kafka client: connections and authentication, cluster metadata, admin requests,
+//! offsets, records, and group membership. It contains no mirroring logic.
 
 pub mod admin;
 pub mod cluster;

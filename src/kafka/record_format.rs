@@ -1,14 +1,15 @@
-//! Describes records for people, and compares two records. Must not read logs.
+//! Formats Kafka records for log lines and error messages, and compares two records field by field.
+//! The setting `log.hide_records` hides keys and values in this output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use truemirror_wire::records::Record;
 
-/// Characters that are shown of a key or value that is text.
+/// The number of characters to show of a key or value that is text.
 const SHOWN_CHARS: usize = 40;
 
-/// Bytes that are shown of a key or value that is not text.
+/// The number of bytes to show of a key or value that is not text.
 const SHOWN_BYTES: usize = 8;
 
 /// The setting `log.hide_records`. The whole process has one switch, because many reasons and log
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn order_and_null_of_headers_count() {
+    fn header_order_and_null_values_count_as_differences() {
         let header = |key: &'static str, value: Option<&'static str>| Header {
             key: Bytes::from_static(key.as_bytes()),
             value: value.map(|value| Bytes::from_static(value.as_bytes())),

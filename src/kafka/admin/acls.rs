@@ -1,5 +1,6 @@
-//! Requests that describe, create and delete access rules, and that find out which rules apply to
-//! us. Must not retry, nor decide which rules there should be.
+//! The requests that describe, create and delete ACLs (`AclRule`), and probes that find out what
+//! truemirror's own principal is allowed to do. Each function sends its requests once to the given
+//! broker. Retries are up to the caller.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,22 +20,21 @@ use crate::admin::{
 };
 use crate::network::connection::Connection;
 
-/// The most rules in one request. Controllers limit the records that one request may write
-/// (`max.records.per.user.op`).
+/// The maximum number of ACLs in one request. Controllers limit the number of metadata records that
+/// one request may write (`max.records.per.user.op`).
 pub const ACLS_AT_ONCE: usize = 200;
 
-/// The number for every type and every operation in a filter (`ANY` in each of Kafka's
-/// enumerations).
+/// The filter value that matches every type or operation (`ANY` in each of Kafka's enums).
 const ANY: i8 = 1;
 
-/// Rules with longer names are left out. The records that say which rules are ours have no room for
-/// such names.
+/// ACLs with longer names are skipped, because they would not fit into the state records that track
+/// which ACLs truemirror has created.
 const LONGEST_NAME: usize = 16_384;
 
 const SUBJECT: &str = "ACLs";
 
-/// Reads the rules of a cluster. Leaves out rules with a number that this version does not know,
-/// because their meaning is unknown.
+/// Reads the ACLs of a cluster. Skips ACLs with a type or operation code that this version does not
+/// know.
 ///
 /// # Errors
 /// See [`AdminError`]; SECURITY_DISABLED from a cluster without an authorizer.
@@ -54,8 +54,8 @@ pub async fn describe_acls(
     describe(connection, &request, timeout).await
 }
 
-/// Reads the rules that are in force at the broker at the other end and that equal `rule`. With
-/// `of_any_name` the name of the resource may differ.
+/// Reads the ACLs that equal `rule` and are in effect on the connected broker. With `of_any_name`,
+/// the resource name may differ.
 ///
 /// # Errors
 /// As [`describe_acls`].
@@ -95,7 +95,7 @@ fn request_of_kind(rule: &AclRule) -> DescribeAclsRequest {
 /// Whether a cluster manages access with ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AclSupport {
-    /// The cluster has an authorizer, or does not say that it has none.
+    /// The cluster has an authorizer, or at least does not report that it has none.
     Acls,
     NoAuthorizer,
     /// The brokers do not offer the ACL requests. Their operator may restrict access in other ways.
@@ -147,11 +147,11 @@ fn rules(resource: DescribeAclsResource) -> impl Iterator<Item = AclRule> {
     })
 }
 
-/// Creates rules. Returns a result for each, in the order of `rules`. A rule that exists already
+/// Creates ACLs. Returns a result for each, in the order of `rules`. An ACL that already exists
 /// counts as created.
 ///
 /// # Errors
-/// If there is no usable response to the request. Rules may have been created.
+/// If there is no usable response to the request. The ACLs may still have been created.
 pub async fn create_acls(
     connection: &Connection,
     rules: &[AclRule],
@@ -180,12 +180,12 @@ pub async fn create_acls(
         .collect())
 }
 
-/// Deletes exactly these rules. Returns a result for each, in the order of `rules`. A rule that
-/// does not exist counts as deleted.
+/// Deletes exactly these ACLs. Returns a result for each, in the order of `rules`. An ACL that does
+/// not exist counts as deleted.
 ///
 /// # Errors
-/// If there is no usable response to the request. Rules may have been deleted. SECURITY_DISABLED
-/// from a cluster without an authorizer.
+/// If there is no usable response to the request, in which case the ACLs may still have been
+/// deleted. SECURITY_DISABLED from a cluster without an authorizer.
 pub async fn delete_acls(
     connection: &Connection,
     rules: &[AclRule],
@@ -224,9 +224,9 @@ pub async fn delete_acls(
     Ok(results.collect())
 }
 
-/// True if the broker at the other end lets us describe this group. Every broker can answer this,
-/// not only the group's coordinator. A rule that the broker shows ([`describe_acls_like`]) is in
-/// force for this response too.
+/// True if the connected broker lets us describe this group. Any broker can tell, not only the
+/// group's coordinator. An ACL that this broker lists ([`describe_acls_like`]) also applies to this
+/// check.
 ///
 /// # Errors
 /// See [`AdminError`]. Other errors do not tell whether we may describe the group.
@@ -246,8 +246,8 @@ pub async fn may_describe_group(
     }
 }
 
-/// Explains why we are not a super user at the broker at the other end. `None` is no proof that we
-/// are one: rules may allow us everything. `group` must be a group that no rule names.
+/// Returns evidence that we are not a superuser on the connected broker. `None` does not prove that
+/// we are one, because ACLs may allow us everything. `group` must be a group that no ACL names.
 ///
 /// # Errors
 /// See [`AdminError`].
@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_with_unknown_numbers_are_left_out() {
+    fn acls_with_unknown_codes_or_overlong_names_are_skipped() {
         let acl = AclDescription::default()
             .with_principal("User:u".into())
             .with_host("*".into())

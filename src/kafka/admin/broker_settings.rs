@@ -1,4 +1,5 @@
-//! Reads settings that all brokers of a cluster share, from one of them. Must not judge them.
+//! Reads the configs of an arbitrary broker, for settings that are expected to be the same on all
+//! brokers of a cluster.
 
 use super::{Configs, describe_broker_configs};
 use crate::cluster::{Cluster, Lane};

@@ -1,5 +1,6 @@
-//! Requests that read and change the configs of topics and brokers. Must not retry, nor choose the
-//! broker: a caller may want the configs that are in force at one broker.
+//! The requests that describe and alter topic and broker configs, and helpers that interpret the
+//! results. Each function sends one request on the given connection, because a caller may need the
+//! configs as one particular broker sees them. Retries are up to the caller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Whether the broker makes a change, or only checks that it would.
+/// Whether the broker applies a change, or only validates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterMode {
     Apply,
@@ -47,7 +48,7 @@ impl ConfigSource {
     pub(super) const DEFAULT: Self = Self(5);
 }
 
-/// One config value in force.
+/// The effective value of one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
     /// The value; `None` if it is secret or not set.
@@ -74,10 +75,10 @@ impl ConfigEntry {
     }
 }
 
-/// The values in force for one resource, by name.
+/// The effective configs of one resource, by name.
 pub type Configs = BTreeMap<Arc<str>, ConfigEntry>;
 
-/// The values in force, without keys that have no value, such as secrets.
+/// The effective values, without configs that have no value, such as secrets.
 pub fn effective(configs: &Configs) -> Values {
     let values = configs.iter();
     values
@@ -85,7 +86,7 @@ pub fn effective(configs: &Configs) -> Values {
         .collect()
 }
 
-/// All values in force for a topic, and the values that are set for the topic itself.
+/// All effective values of a topic, and the values that are set on the topic itself.
 pub fn topic_configs(configs: &Configs) -> SourceConfigs {
     let own = configs
         .iter()
@@ -109,9 +110,9 @@ pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs 
     configs
 }
 
-/// The configs that a destination topic needs, made from those of the source topic. A broker
-/// default of the source that deletes, rejects or changes records counts as set for the topic,
-/// unless the `destination` is known to have the same default.
+/// The configs that a destination topic needs, derived from those of the source topic. A source
+/// broker default that deletes, rejects or changes records is treated as a topic-level config,
+/// unless `destination` is known to have the same default.
 pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     let mut configs = source.clone();
     for (key, limit) in timestamp_limits(&effective(source)) {
@@ -192,8 +193,8 @@ pub async fn describe(
     Ok(results.collect())
 }
 
-/// Reads all config values in force for the topics, as the broker at the other end knows them.
-/// Leaves out topics that the response does not contain.
+/// Reads all effective configs of the topics, as the connected broker knows them. Omits topics that
+/// the response does not contain.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -220,7 +221,7 @@ pub async fn describe_some_configs(
     describe(connection, TOPIC, topics, Some(keys), timeout).await
 }
 
-/// Reads all config values in force for the broker at the other end. `broker` must be its id.
+/// Reads all effective configs of the connected broker. `broker` must be its ID.
 ///
 /// # Errors
 /// See [`AdminError`].
@@ -240,9 +241,8 @@ pub async fn describe_broker_configs(
     configs.map_err(|refusal| refused(API, &name, refusal))
 }
 
-/// Sets the named config values, `None` for the broker's default, and changes no others. The broker
-/// changes each topic as a whole or not at all. Leaves out topics that the response does not
-/// contain.
+/// Sets the named configs and leaves all others unchanged. `None` reverts a config to the broker's
+/// default. The changes to each topic are atomic. Omits topics that the response does not contain.
 ///
 /// # Errors
 /// If the request as a whole has no response.

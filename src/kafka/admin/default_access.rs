@@ -1,9 +1,10 @@
-//! Finds out whether a cluster allows everybody to use a resource without ACLs, and words the
-//! advice for such a cluster. Must not create an ACL.
+//! Detects whether a cluster is *open*, meaning that everyone may use a resource that has no ACLs,
+//! or *closed*. On an open cluster, the first ACL on a resource locks out all other clients, so
+//! this file also builds the advice on what to grant first. It creates no ACLs.
 //!
-//! Brokers hide the value of `allow.everyone.if.no.acl.found`, so truemirror asks for a resource
-//! that has no ACL. A denial proves that the cluster is closed. A success proves that it is open
-//! only if another request is denied, because a superuser may do everything.
+//! Brokers hide the value of `allow.everyone.if.no.acl.found`, so truemirror probes a resource that
+//! has no ACL. A denial proves that the cluster is closed. A success proves that it is open only if
+//! another request is denied, because a superuser may do everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,21 +28,21 @@ use crate::network::connection::Connection;
 /// A name that no resource has, and that is unlikely to begin with the prefix of an ACL.
 const UNUSED_NAME: &str = "--truemirror-probe";
 
-/// The most topics with ACLs that truemirror requests in its search for a denial.
+/// The maximum number of topics with ACLs that truemirror probes in search of a denial.
 const GUARDED_TOPICS: usize = 100;
 
-/// A cluster's decision about a resource without ACLs.
+/// Whether a cluster allows access to a resource without ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultAccess {
     Closed,
     Open,
     /// truemirror may use such a resource, but perhaps only because it is a superuser.
     OpenUnlessSuperuser,
-    /// There is no resource without ACLs to ask for.
+    /// There is no resource without ACLs to probe.
     Unknown,
 }
 
-/// The requests to one broker.
+/// Sends the probes to one broker.
 pub struct AccessProbe<'c> {
     pub cluster: &'c Cluster,
     pub connection: &'c Connection,
@@ -59,8 +60,8 @@ impl AccessProbe<'_> {
         })
     }
 
-    /// True if the cluster hides a topic that no ACL names. It is closed then, or an ACL for all
-    /// topics exists, so that a further one locks nobody out. Needs no permission.
+    /// True if the cluster hides a topic that no ACL names. In that case it is closed, or an ACL
+    /// for all topics exists, so another ACL locks nobody out. Needs no permission.
     pub async fn hides_unnamed_topics(&self) -> Result<bool, AdminError> {
         self.hides_any(&[self.unused_topic()]).await
     }
@@ -87,7 +88,7 @@ impl AccessProbe<'_> {
         }))
     }
 
-    /// True proves that truemirror is not a superuser.
+    /// A denial proves that truemirror is not a superuser.
     async fn is_denied_anything(&self, acls: &Acls) -> Result<bool, AdminError> {
         let cluster = describe_cluster(self.connection, self.timeout).await?;
         if !denied_of_cluster(cluster.cluster_authorized_operations).is_empty() {
@@ -110,8 +111,8 @@ impl AccessProbe<'_> {
     }
 }
 
-/// The grants that must precede these first ACLs. Each command names at most `most_names`
-/// resources.
+/// Advice on what to grant before `rules` become the first ACLs on their resources. Each printed
+/// command names at most `most_names` resources.
 pub fn first_acl_advice(tools: &Tools, rules: &BTreeSet<AclRule>, most_names: usize) -> String {
     let mut by_command: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     let mut has_other_resources = false;

@@ -1,4 +1,5 @@
-//! The errors of administrative requests, and which refusals are retriable. Must not send requests.
+//! The error types of admin requests, and which error codes are retriable. A `Refusal` is an error
+//! code with which a broker rejected a request or one of its items.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::network::connection::RequestError;
 use crate::offsets::broker_message;
 
-/// The refusal of a broker.
+/// A broker's rejection: an error code with an optional message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}{}", broker_message(message.as_deref()))]
 pub struct Refusal {
@@ -18,8 +19,8 @@ pub struct Refusal {
     pub message: Option<Arc<str>>,
 }
 
-/// True if a refusal passes by itself: an election is under way, a broker is slow, or some brokers
-/// do not know a topic yet.
+/// True if the error is transient: an election is in progress, a broker is slow, or some brokers do
+/// not know a topic yet.
 pub fn is_retriable_admin_error(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -35,17 +36,17 @@ pub fn is_retriable_admin_error(code: ErrorCode) -> bool {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
-    /// The broker did not answer.
+    /// The broker did not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The broker refused the request.
+    /// The broker rejected the request.
     #[error("{api} of {subject} was refused")]
     Refused {
         /// The name of the request.
         api: &'static str,
         /// The topic, the group, or whatever the request was about.
         subject: Arc<str>,
-        /// The refusal.
+        /// The broker's error.
         #[source]
         refusal: Refusal,
     },
@@ -72,7 +73,7 @@ impl AdminError {
         self.code().is_some_and(ErrorCode::blames_a_config)
     }
 
-    /// The broker's error code, if it answered with one.
+    /// The broker's error code, if it responded with one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Refused { refusal, .. } => Some(refusal.code),

@@ -1,4 +1,4 @@
-//! Reads the sizes of logs from their leaders. Must not compare them.
+//! Reads the size on disk of each partition from its leader, with DescribeLogDirs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use truemirror_wire::api::log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequ
 
 use crate::cluster::{Cluster, Lane, TopicMetadata};
 
-/// The bytes of each partition of these topics, by the `listed` leaders. Leaves out the partitions
-/// of a leader that does not respond within `time_limit`, and all partitions without `Describe` on
-/// the cluster.
+/// The size in bytes of each partition of `topics`, from the leaders in `listed`. Omits the
+/// partitions of a leader that does not respond within `time_limit`. The result is empty without
+/// `Describe` on the cluster.
 #[truemirror_host::boxed]
 pub async fn log_sizes(
     cluster: &Cluster,

@@ -1,4 +1,5 @@
-//! Finds out whether truemirror may write control records on a cluster. Must not write one to a
+//! Checks whether truemirror is allowed to write control records (WriteTxnMarkers) on a cluster,
+//! which it does to fill offsets that have no record on the source. The check never writes to a
 //! log.
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::describe_cluster;
 use super::permissions::{CLUSTER_ACTION, missing};
 use crate::network::connection::{Connection, RequestError};
 
-/// A broker's answer to WriteTxnMarkers.
+/// Whether a broker accepts WriteTxnMarkers from us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MarkerAccess {
     Allowed,
@@ -37,9 +38,10 @@ pub async fn marker_access(
         return Ok(MarkerAccess::Allowed);
     }
 
-    // Brokers list rights only to users with Describe, and their versions differ in the right that
-    // they require, so the request itself is the test. Brokers check the right before they look for
-    // the partition. This marker names a partition that cannot exist, so it reaches no log.
+    // Brokers list permissions only to users with Describe, and the required permission depends on
+    // the broker version, so the request itself is the test. Brokers check the permission before
+    // they look up the partition. This marker names a partition that cannot exist, so it reaches no
+    // log.
     let marker = WritableTxnMarker {
         producer_id: ProducerId(0),
         producer_epoch: ProducerEpoch(0),

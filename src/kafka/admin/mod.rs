@@ -1,5 +1,5 @@
-//! The administrative requests. This file has those that describe clusters and groups. Must not
-//! retry, nor choose the broker.
+//! Kafka's admin requests. This file has DescribeCluster and DescribeGroups, and the submodules
+//! have the rest. The caller chooses the broker and handles retries.
 
 pub mod acls;
 pub mod broker_settings;
@@ -40,7 +40,7 @@ pub use self::topics::{
 };
 use crate::network::connection::{Connection, RequestError};
 
-/// Reads the cluster's id, its brokers and our rights on the cluster (a bit for each
+/// Reads the cluster's ID, its brokers and our permissions on the cluster (one bit for each
 /// `AclOperation`).
 ///
 /// # Errors
@@ -63,9 +63,9 @@ pub async fn describe_cluster(
     Ok(response)
 }
 
-/// Describes a group, with our rights on it (a bit for each `AclOperation`). A group that was never
-/// used has the state `Dead` and no members. Unlike FindCoordinator, this request never makes
-/// brokers create `__consumer_offsets`.
+/// Describes a group, with our permissions on it (one bit for each `AclOperation`). A group that
+/// was never used has the state `Dead` and no members. Unlike FindCoordinator, this request never
+/// makes brokers create `__consumer_offsets`.
 ///
 /// # Errors
 /// See [`AdminError`]; `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE` from all brokers but the

@@ -1,9 +1,11 @@
-//! Finds out which replication factor and which configs a cluster accepts for a topic. Must not
-//! change a topic: it sends only requests with `validate_only`.
+//! Finds the replication factor and the configs that a cluster accepts for a topic, when a topic
+//! policy rejects the ones that truemirror wants. It changes nothing, because all its requests use
+//! `validate_only`.
 //!
 //! A policy rejects a request as a whole, and gives its reason only as text. So truemirror starts
-//! with the least that the topic needs, and adds the other configs one at a time. `run` uses the
-//! result for the real request, and `check` reports it.
+//! with the minimum that the topic needs, and adds the other configs one at a time. Each value that
+//! it has to give up is a `Concession`. The `run` command uses the result for the real request, and
+//! `check` reports it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,10 +26,11 @@ use crate::network::connection::Connection;
 /// A key and its value.
 type Config = (Arc<str>, Arc<str>);
 
-/// The outer error says nothing about the request's content. The inner one rejects that content.
+/// The outer error is unrelated to the request's content. The inner error is a rejection of that
+/// content.
 type Answer<T> = Result<Result<T, AdminError>, AdminError>;
 
-/// A new topic as truemirror would like it, and the least that it needs.
+/// A new topic as truemirror would like to create it, and its minimum requirements.
 #[derive(Clone, Debug)]
 pub struct WantedTopic {
     pub topic: NewTopic,
@@ -44,7 +47,7 @@ pub struct AcceptedTopic {
     pub concessions: Vec<Concession>,
 }
 
-/// For a topic that the cluster has accepted without a validation.
+/// For a topic that the cluster has accepted without prior validation.
 impl From<WantedTopic> for AcceptedTopic {
     fn from(wanted: WantedTopic) -> Self {
         Self {
@@ -94,7 +97,7 @@ impl fmt::Display for Concession {
 #[derive(Debug, Default)]
 pub struct KnownBatchLimit(AtomicI64);
 
-/// The validations at one cluster.
+/// Sends the validation requests to one cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Negotiator<'c> {
     /// The controller for new topics, and any broker for existing ones.
@@ -111,7 +114,8 @@ enum Subject<'t> {
 }
 
 impl Negotiator<'_> {
-    /// Fails if the cluster rejects a required part, or the creation for another reason.
+    /// Fails if the cluster rejects a required config, or rejects the creation for an unrelated
+    /// reason.
     #[truemirror_host::boxed]
     pub async fn new_topic(&self, wanted: &WantedTopic) -> Result<AcceptedTopic, AdminError> {
         match creatable_topic(self.connection, &wanted.topic, self.timeout).await {
@@ -138,8 +142,9 @@ impl Negotiator<'_> {
         Ok(accepted)
     }
 
-    /// The highest accepted replication factor with only the required configs. If the cluster
-    /// rejects those too, it may have their values as defaults, so a topic without configs is next.
+    /// The topic with only the required configs and the highest accepted replication factor. If the
+    /// cluster rejects even those configs, their values may be its defaults, so a topic without any
+    /// configs is tried next.
     async fn least_topic(&self, wanted: &WantedTopic) -> Result<AcceptedTopic, AdminError> {
         let factor = wanted.topic.replication_factor;
         let mut topic = wanted.topic.clone();

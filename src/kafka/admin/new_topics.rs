@@ -1,5 +1,7 @@
-//! The topics that truemirror creates: what each one wants, and what it can do without. Must not
-//! decide when a topic is created.
+//! Describes each kind of topic that truemirror creates (a mirrored topic, the state topic, and
+//! other topics for its own data) as a `WantedTopic`: the configs that it should have, and which of
+//! them are required. If the cluster's topic policy rejects the others, the topic is created
+//! without them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use crate::network::connection::Connection;
 pub const POLICY_ADVICE: &str = "ask the cluster's operator to allow this in its policy \
                                  (create.topic.policy.class.name, alter.config.policy.class.name)";
 
-/// The facts that decide about the new copy of a topic.
+/// The inputs for creating the destination topic of a newly mirrored topic.
 pub struct NewCopy<'a> {
     pub name: &'a Arc<str>,
     pub partitions: i32,
@@ -33,13 +35,14 @@ pub struct NewCopy<'a> {
     pub is_excluded: &'a (dyn Fn(&str) -> bool + Sync),
     pub replication_factor: i16,
     pub fewest_replicas: i16,
-    /// The configs of tiered storage that the copy gets.
+    /// The tiered storage configs for the new topic.
     pub tiering: Values,
 }
 
 impl NewCopy<'_> {
-    /// The overrides that the copy starts with. Some depend on the version of the brokers. With
-    /// those too, the first hold needs no request of its own.
+    /// The config overrides that apply while the topic is mirrored. Some depend on the broker
+    /// version. Including those from the start saves a separate AlterConfigs request after the
+    /// creation.
     pub fn overrides(&self) -> BTreeMap<Arc<str>, HeldRule> {
         let in_all_versions = held_configs(&self.source.effective, &Values::new());
         let mut overrides = held_configs(&self.source.effective, &effective(self.defaults));
@@ -86,7 +89,8 @@ impl NewCopy<'_> {
 }
 
 impl WantedTopic {
-    /// A topic for truemirror's own data, which needs all of its configs but `max.message.bytes`.
+    /// A topic for truemirror's own data, which requires all of its configs except
+    /// `max.message.bytes`.
     pub fn own(topic: NewTopic) -> Self {
         let keys = topic.configs.iter().map(|(key, _)| Arc::clone(key));
         Self {
@@ -96,7 +100,7 @@ impl WantedTopic {
         }
     }
 
-    /// The state topic on a cluster with so many running `brokers`.
+    /// The state topic, for a cluster with the given number of running `brokers`.
     pub fn state_topic(
         name: &str,
         partitions: i32,
@@ -115,8 +119,8 @@ impl WantedTopic {
         }
     }
 
-    /// Creates a single topic. If the cluster rejects it, creates the closest match, and logs each
-    /// value that it has given up.
+    /// Creates a single topic. If the cluster rejects it, creates the closest accepted match, and
+    /// logs each value that was given up.
     #[truemirror_host::boxed]
     pub async fn create(
         &self,

@@ -1,5 +1,6 @@
-//! Reads the allowed operations of topics (KIP-430), and which topics an authorizer hides. Must not
-//! decide which rights a configuration needs.
+//! Asks a broker which operations truemirror is authorized to perform on given topics (KIP-430),
+//! and which topics the authorizer hides from it. It also lists the operations that a mirror needs
+//! on source and destination topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,10 +56,10 @@ pub const COPY: &[Operation] = &[
     DESCRIBE_CONFIGS,
 ];
 
-/// What a broker sends in place of the allowed operations if it does not show them.
+/// The value that a broker sends instead of the authorized operations if it does not reveal them.
 const NOT_SHOWN: i32 = i32::MIN;
 
-/// Topics of one request.
+/// The number of topics per request.
 const AT_ONCE: usize = 500;
 
 /// The allowed operations of each topic, one bit per code. Leaves out topics without this
@@ -74,8 +75,8 @@ pub async fn allowed(
         let response = connection.call(&request, timeout).await?;
 
         for topic in response.topics {
-            // Brokers list no operations to a user without Describe, which every other right on a
-            // topic implies.
+            // Brokers list no operations to a user without Describe, which every other topic
+            // permission implies.
             let allowed = match ErrorCode(topic.error_code) {
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED => 0,
                 _ => topic.topic_authorized_operations,
@@ -90,7 +91,7 @@ pub async fn allowed(
     Ok(operations)
 }
 
-/// Whether a listing would have a topic of some name.
+/// Whether a topic with a given name would appear in a listing of all topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
     Visible,
@@ -98,7 +99,8 @@ pub enum Visibility {
     Hidden,
 }
 
-/// The visibility of each name. Leaves out names without an answer. A topic need not exist.
+/// The visibility of each name. Omits names with an inconclusive response. The topics need not
+/// exist.
 pub async fn visibility(
     connection: &Connection,
     topics: &[Arc<str>],
@@ -148,8 +150,8 @@ pub fn lacks(allowed: i32, operation: Operation) -> bool {
     allowed != NOT_SHOWN && !missing(allowed, &[operation]).is_empty()
 }
 
-/// True if Alter on the cluster is enough for WriteTxnMarkers: from Kafka 3.8 on (KIP-1037).
-/// Brokers do not report their version, but the same release brought version 5 of FindCoordinator.
+/// True if Alter on the cluster is enough for WriteTxnMarkers, which is the case since Kafka 3.8
+/// (KIP-1037). Brokers do not report their version, but the same release added FindCoordinator v5.
 pub fn takes_markers_with_alter(connection: &Connection) -> bool {
     connection.offers::<FindCoordinatorRequest>(5)
 }
@@ -159,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_that_are_not_allowed_are_missing() {
+    fn missing_lists_the_needed_operations_that_are_not_allowed() {
         let needed = [READ, WRITE, ALTER_CONFIGS];
         for (allowed, wanted) in [
             (0b1001_1111_1000, vec![]),

@@ -1,5 +1,5 @@
-//! Requests that read and set client quotas, and that list the SCRAM users of a cluster. Must not
-//! retry, nor decide which quotas are set.
+//! The requests that describe and alter client quotas, and that list the SCRAM users of a cluster.
+//! Each function sends one request. Retries are up to the caller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,11 +52,11 @@ fn entity<'p>(parts: impl Iterator<Item = (&'p StrBytes, &'p Option<StrBytes>)>)
     QuotaEntity(named.collect())
 }
 
-/// Sets quotas. Returns a result for each entity, because the broker may refuse some and set
+/// Sets quotas. Returns a result for each entity, because the broker may reject some and set
 /// others.
 ///
 /// # Errors
-/// [`RequestError`] if the broker does not answer. The quotas may have been set.
+/// [`RequestError`] if the broker does not respond. The quotas may still have been set.
 pub async fn alter_quotas(
     connection: &Connection,
     changes: &[QuotaChange],
@@ -99,8 +99,8 @@ pub async fn describe_scram_users(
     connection: &Connection,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Vec<&'static str>>, AdminError> {
-    // The list is empty, not null. A broker that refuses a request with a null list fails while it
-    // makes the response, and sends nothing.
+    // Send an empty list, not null. A broker that rejects a request with a null list fails while
+    // building the response, and sends nothing.
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(Vec::new()));
     let response = connection.call(&request, timeout).await?;
     ensure_accepted(

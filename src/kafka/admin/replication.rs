@@ -1,5 +1,5 @@
-//! Finds the replication factor for a new topic, by asking the controller which factors it accepts.
-//! Must not create a topic.
+//! Chooses the replication factor for a new topic, by asking the controller which factors it
+//! accepts. All requests use `validate_only`, so no topic is created.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::topics::{NewTopic, creatable_topic};
 use crate::cluster::{Cluster, TopicMetadata};
 use crate::network::connection::Connection;
 
-/// The replication factor of a topic. A reassignment adds replicas for a while, so the partition
-/// with the fewest counts.
+/// The replication factor of a topic. A reassignment adds replicas temporarily, so this uses the
+/// partition with the fewest.
 pub fn replication_factor_of(topic: &TopicMetadata) -> i16 {
     let counts = topic
         .partitions

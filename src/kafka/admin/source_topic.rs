@@ -1,5 +1,9 @@
-//! The configs of a source topic that may be a copy itself: in a chain of mirrors, or on the way
-//! back. Must not send requests.
+//! Works out which configs to copy from a source topic that is itself a mirrored topic, as in a
+//! chain of mirrors or during failback.
+//!
+//! While a topic is mirrored, truemirror overrides (*holds*) some of its configs, such as the
+//! retention. These overrides must not be copied onward, so this file recovers the values that the
+//! topic's owner originally set.
 
 use std::sync::Arc;
 
@@ -12,15 +16,15 @@ use crate::admin::{ConfigSource, Configs, effective, to_be_copied, topic_configs
 /// The configs of a source topic.
 #[derive(Clone, Debug)]
 pub struct SourceTopic {
-    /// The values in force. They decide which batches the source's log can have.
+    /// The effective values. They determine which batches the source's log can contain.
     pub in_force: Values,
     /// The configs as the topic's owner set them.
     owned: Configs,
 }
 
 impl SourceTopic {
-    /// `restored` has the owner's values of the configs that a mirror into the source cluster
-    /// holds.
+    /// `restored` has the owner's values for the configs that a mirror into the source cluster
+    /// overrides.
     pub fn new(described: Configs, restored: &[ConfigChange]) -> Self {
         let mut in_force = effective(&described);
         undo_filling(&mut in_force, restored);
@@ -33,8 +37,8 @@ impl SourceTopic {
 
         let mut owned = described;
         for (key, value) in restored {
-            // A value that is not the held one is the owner's: the stop has restored it, or the
-            // owner has released the copy by hand.
+            // A value that differs from the override is the owner's: either a switch or failover
+            // has restored it, or the owner has removed the override manually.
             let is_still_held = in_force
                 .get(key)
                 .is_some_and(|current| is_held(key, current));
@@ -67,7 +71,7 @@ impl SourceTopic {
         Retention::of(&effective(&self.owned))
     }
 
-    /// The owner's values to copy, and the values in force.
+    /// The owner's values to copy, and the effective values.
     pub fn configs(&self, destination: &Configs) -> SourceConfigs {
         SourceConfigs {
             own: topic_configs(&self.to_be_copied(destination)).own,
@@ -84,7 +88,7 @@ mod tests {
     use crate::admin::ConfigEntry;
 
     #[test]
-    fn a_source_counts_as_compacted_during_its_bulk_fill() {
+    fn a_source_counts_as_compacted_while_a_bulk_fill_overrides_its_cleanup_policy() {
         let entry = |value: &str| ConfigEntry {
             value: Some(value.into()),
             source: ConfigSource::TOPIC,
@@ -95,7 +99,7 @@ mod tests {
             (POLICY.into(), entry("delete")),
             ("segment.ms".into(), entry(&i64::MAX.to_string())),
         ]);
-        // Without the keys of a fill in the record, an operator has set the policy.
+        // Unless the configs of a bulk fill are recorded, an operator has set the policy.
         for (recorded, policy) in [(&KEYS[..], "compact,delete"), (&[POLICY], "delete")] {
             let restored = recorded.iter().map(|key| (Arc::from(*key), None));
             let source = SourceTopic::new(described.clone(), &Vec::from_iter(restored));
@@ -104,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn timestamp_limits_move_between_the_keys_of_different_kafka_versions() {
+    fn timestamp_limits_are_translated_between_the_configs_of_kafka_versions() {
         const MAX: &str = "9223372036854775807";
         let key = |part: &str| Arc::<str>::from(format!("message.timestamp.{part}.max.ms"));
         let defaults = |limits: &[(&str, &str)]| -> Configs {
@@ -130,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn held_values_give_way_to_the_owners_and_other_values_stay() {
+    fn overridden_configs_are_replaced_by_the_original_values_and_others_are_kept() {
         const WEEK: &str = "604800000";
         // (key, value at the source, the source's default, value to restore, value to copy)
         for (key, found, default, restored, copied) in [

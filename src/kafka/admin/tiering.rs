@@ -1,4 +1,5 @@
-//! Finds out whether a cluster has tiered storage. Must not change a topic.
+//! Detects whether a cluster has tiered storage enabled, and computes the configs that a mirrored
+//! topic on that cluster needs to be tiered like its source. It changes no topic.
 
 use tokio::sync::OnceCell;
 use truemirror_config::NamePatterns;
@@ -8,7 +9,8 @@ use truemirror_domain::topics::tiering::{is_tiered, missing_tiering};
 use super::broker_settings::broker_settings;
 use crate::cluster::Cluster;
 
-/// The tiered storage of a cluster. It asks a broker at most once, and only for a tiered topic.
+/// The tiered storage support of a cluster. It queries a broker at most once, and only when a topic
+/// is tiered.
 pub struct TieredStorage {
     cluster: Cluster,
     is_enabled: OnceCell<Option<bool>>,
@@ -32,8 +34,9 @@ impl TieredStorage {
         *self.is_enabled.get_or_init(ask).await
     }
 
-    /// The configs that a `copy` on this cluster needs to be tiered like its source. If the cluster
-    /// may have tiered storage, they are tried, and a refusal is reported like any other.
+    /// The configs that `copy`, a topic on this cluster, needs to be tiered like its source. If it
+    /// is unknown whether the cluster has tiered storage, they are still returned, and a rejection
+    /// is reported like any other.
     #[truemirror_host::boxed]
     pub async fn missing_configs(
         &self,

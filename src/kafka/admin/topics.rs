@@ -1,4 +1,5 @@
-//! Requests that create, grow and delete topics. Must not retry, nor choose the broker.
+//! The CreateTopics, CreatePartitions and DeleteTopics requests. Each function sends one request on
+//! the given connection. Retries are up to the caller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +32,8 @@ pub struct NewTopic {
     pub configs: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// Creates a topic, or only checks whether the broker would create it. Returns the topic's id. The
-/// id is zero before Kafka 2.8, and after a check no topic will have it.
+/// Creates a topic, or only validates the creation. Returns the topic's ID. The ID is zero before
+/// Kafka 2.8, and with `validate_only` no topic will have it.
 ///
 /// # Errors
 /// See [`AdminError`]; `TOPIC_ALREADY_EXISTS` if the topic exists.
@@ -50,9 +51,9 @@ pub async fn create_topic(
 /// A topic as it would be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Creatable {
-    /// The number of replicas that each partition would have, if the broker says it.
+    /// The number of replicas that each partition would have, if the broker reports it.
     pub replication_factor: Option<i16>,
-    /// The values that would be in force; empty if the broker does not say them.
+    /// The effective configs that the topic would have. Empty if the broker does not report them.
     pub configs: Values,
 }
 
@@ -92,7 +93,7 @@ fn creation_request(topics: &[NewTopic], timeout: Duration) -> CreateTopicsReque
         .with_timeout_ms(broker_timeout_ms(timeout))
 }
 
-/// Creates topics with one request. The broker refuses each topic by itself.
+/// Creates topics with one request. The broker accepts or rejects each topic individually.
 #[truemirror_host::boxed]
 pub async fn create_topics(
     connection: &Connection,
@@ -154,8 +155,8 @@ pub async fn create_partitions(
     ensure_accepted(API, topic, result.error_code, message)
 }
 
-/// Deletes the topic with this id. `topic` is its name for errors. A newer topic of the same name
-/// stays.
+/// Deletes the topic with this ID, so a newer topic of the same name is safe. `topic` is its name
+/// for error messages.
 ///
 /// # Errors
 /// See [`AdminError`]; `UNKNOWN_TOPIC_ID` if the topic is gone.

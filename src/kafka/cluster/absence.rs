@@ -1,8 +1,9 @@
-//! Decides whether a Metadata response proves that topics are gone. Must not send a request.
+//! Decides whether a Metadata response without any topics can be trusted, so that a starting broker
+//! does not make truemirror believe that all topics were deleted.
 //!
 //! With ZooKeeper, a broker accepts clients before the controller has sent it the topics. It then
-//! responds as if the cluster had none. It receives all topics together, so a broker that shows any
-//! topic is past that moment.
+//! responds as if the cluster had none. It receives all topics at once, so a broker that lists any
+//! topic is past that point.
 
 use std::time::Duration;
 
@@ -10,14 +11,14 @@ use tokio::time::Instant;
 
 use super::leaders::Metadata;
 
-/// A cluster that shows no topic for so long has none. A starting broker was seen in that state for
-/// up to 0.9 s.
+/// A cluster that lists no topics for this long really has none. A starting broker was observed in
+/// that state for up to 0.9 s.
 const EMPTY_FOR: Duration = Duration::from_secs(15);
 
 /// Whether the cluster has any topic, as far as the client knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// Nothing speaks against an empty cluster.
+    /// There is no evidence that the cluster has topics.
     #[default]
     NoTopics,
     HasTopics,
@@ -26,7 +27,7 @@ pub(super) enum Presence {
 }
 
 impl Presence {
-    /// Takes a listing of all topics. False if it can come from a starting broker.
+    /// Processes a listing of all topics. Returns false if it may have come from a starting broker.
     pub(super) fn believes(&mut self, listing: &Metadata, now: Instant) -> bool {
         *self = match *self {
             _ if shows_any_topic(listing) => Self::HasTopics,
@@ -37,7 +38,7 @@ impl Presence {
         !matches!(self, Self::EmptySince(_))
     }
 
-    /// A broker that did not respond may be starting again.
+    /// Restarts the wait, because a broker that did not respond may be restarting.
     pub(super) fn note_failure(&mut self) {
         if let Self::EmptySince(_) = self {
             *self = Self::HasTopics;
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_listing_of_a_cluster_with_topics_counts_only_after_a_while() {
+    fn an_empty_listing_of_a_cluster_that_had_topics_is_trusted_only_after_a_delay() {
         let empty = Metadata::default();
         let start = Instant::now();
         let mut presence = Presence::HasTopics;
@@ -72,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_is_believed_to_be_empty_at_once() {
+    fn an_empty_listing_of_a_new_cluster_is_trusted_immediately() {
         assert!(Presence::default().believes(&Metadata::default(), Instant::now()));
     }
 }

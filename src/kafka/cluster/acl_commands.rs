@@ -1,4 +1,5 @@
-//! The commands of `kafka-acls.sh` that remove given ACLs. Must not choose the ACLs.
+//! Formats `kafka-acls.sh` commands that remove a given set of ACLs. truemirror prints them for the
+//! operator to run.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,7 @@ use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permissio
 
 use super::tools::{PREFIXED, Tools, quoted};
 
-/// Keeps a command well below the limit of a command line.
+/// Keeps a command well below the maximum length of a command line.
 const RESOURCES_IN_COMMAND: usize = 100;
 
 impl Tools {
@@ -57,7 +58,7 @@ impl Tools {
     }
 }
 
-/// The arguments for all of an ACL but its operation and its resource.
+/// The arguments for everything in an ACL except its operation and its resource.
 fn holder_arguments(rule: &AclRule) -> String {
     let permission = match rule.permission {
         Permission::Allow => "allow",

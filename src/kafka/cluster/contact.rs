@@ -1,5 +1,6 @@
-//! Remembers whether a cluster answers. Logs once when the cluster stops answering, and once when
-//! it answers again. Must not send requests.
+//! Tracks whether a cluster is reachable, from the successes and failures that the users of the
+//! cluster report. It logs once when the cluster becomes unreachable, and once when it is reachable
+//! again.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use truemirror_domain::side::Side;
 use super::Cluster;
 use crate::network::sign_of_life::SignOfLife;
 
-/// Whether one cluster answers. All users of the cluster share this value.
+/// Whether one cluster is reachable. All users of the cluster share this value.
 #[derive(Debug)]
 pub struct Contact {
     mirror: String,
@@ -31,17 +32,18 @@ struct Seen {
 /// A snapshot of [`Contact`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ContactView {
-    /// True if the cluster has answered and no request to it as a whole has failed since.
+    /// True if the cluster has responded, and no request to the cluster as a whole has failed
+    /// since.
     pub reachable: bool,
-    /// Time since any broker last showed that it lives, even if the login failed or a quota holds
-    /// up our requests; `None` before the first sign.
+    /// The time since any broker last showed a sign of life, even if authentication failed or a
+    /// quota is delaying our requests. `None` before the first sign.
     pub since_last_answer: Option<Duration>,
     /// Why the cluster cannot be reached.
     pub error: Option<String>,
 }
 
 impl Contact {
-    /// Begins without a response. `mirror` is the name for the log.
+    /// Starts without any response. `mirror` is the name to use in the log.
     pub fn new(mirror: &str, side: Side) -> Self {
         Self {
             mirror: mirror.to_owned(),
@@ -52,7 +54,7 @@ impl Contact {
         }
     }
 
-    /// Like `new`, but also takes the signs of life that only the connections of `cluster` see.
+    /// Like `new`, but also counts the signs of life that only the connections of `cluster` see.
     #[doc(hidden)]
     pub fn of(mirror: &str, cluster: &Cluster) -> Self {
         Self {
@@ -62,7 +64,7 @@ impl Contact {
         }
     }
 
-    /// Notes that a broker of the cluster answered.
+    /// Records that a broker of the cluster responded.
     pub fn answered(&self) {
         let earlier_error = {
             let mut seen = self.seen();
@@ -76,20 +78,21 @@ impl Contact {
         }
     }
 
-    /// Notes that the cluster has answered another process. It is alive, although this process may
-    /// not reach it.
+    /// Records that the cluster has responded to another process. It is alive, even if this process
+    /// cannot reach it.
     #[doc(hidden)]
     pub fn answered_elsewhere(&self) {
         self.seen().last_answer = Some(Instant::now());
     }
 
-    /// Notes that another process has seen a broker live, and has got no response either.
+    /// Records that another process has seen a sign of life from a broker, but received no response
+    /// either.
     #[doc(hidden)]
     pub fn hindered_elsewhere(&self) {
         self.sign_of_life.note(Instant::now());
     }
 
-    /// Notes that no broker of the cluster could be reached. Logs only the first failure after a
+    /// Records that no broker of the cluster could be reached. Logs only the first failure after a
     /// response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
         let message = chain(error).to_string();
@@ -109,7 +112,7 @@ impl Contact {
         }
     }
 
-    /// The present state.
+    /// The current state.
     pub fn view(&self) -> ContactView {
         let seen = self.seen();
         let last_sign = seen.last_answer.max(self.sign_of_life.latest());
@@ -120,8 +123,8 @@ impl Contact {
         }
     }
 
-    /// The same, but only the response to a request counts as an answer. Its time grows while a
-    /// living cluster admits no login, which monitoring must see.
+    /// Like `view`, but only responses to requests count. So the time keeps growing while a live
+    /// cluster rejects our credentials, which monitoring needs to see.
     #[doc(hidden)]
     pub fn view_of_responses(&self) -> ContactView {
         let since_last_answer = self.seen().last_answer.map(|at| at.elapsed());

@@ -1,5 +1,6 @@
-//! Finds the coordinators of groups or of transactions, which are the leaders of an internal topic.
-//! Must not create that topic.
+//! Finds all group or transaction coordinators of a cluster, by looking up the partition leaders of
+//! the corresponding internal topic. Unlike FindCoordinator, this never makes the brokers create
+//! that topic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +19,8 @@ pub(crate) struct Coordinators {
     pub(crate) brokers: Vec<BrokerId>,
     /// Empty if the topic does not exist, or if truemirror may not describe it.
     pub(crate) leaders: BTreeSet<BrokerId>,
-    /// No broker lists the groups or transactions of this partition, and none reports an error.
+    /// A partition without a leader. No broker lists its groups or transactions, and none reports
+    /// an error.
     pub(crate) leaderless_partition: Option<i32>,
 }
 

@@ -1,5 +1,6 @@
-//! The errors of a cluster as a whole, in the operator's words: the name of the cluster, whether it
-//! answers, and the file to correct. Must not decide what follows from an error.
+//! The errors that concern a cluster as a whole, worded for the operator. Each message names the
+//! cluster, says whether it is reachable, and points to the file to correct, such as a password or
+//! CA file. The names come from a `Label`, which is derived from the configuration.
 
 use std::error::Error;
 use std::fmt;
@@ -15,7 +16,7 @@ use truemirror_wire::sasl::Mechanism;
 use crate::network::errors::{ConnectError, LoginError, RequestError, is_certificate_failure};
 use crate::network::label::Label;
 
-/// Why a refresh failed.
+/// Why a metadata refresh failed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -26,22 +27,22 @@ pub enum ClusterError {
         /// The cause.
         source: ConnectError,
     },
-    /// The broker did not answer.
+    /// The broker did not respond.
     Request {
         /// The role of the cluster.
         side: Side,
         /// The cause.
         source: RequestError,
     },
-    /// The cluster closes every connection at its first request. A listener that asks for a login
-    /// does this (Kafka's `SaslServerAuthenticator`).
+    /// The cluster closes every connection at its first request. A listener that requires SASL
+    /// authentication does this (Kafka's `SaslServerAuthenticator`).
     ClosedAtOnce {
         /// The role of the cluster.
         side: Side,
         /// The error of the last request.
         source: RequestError,
     },
-    /// A broker of another cluster answers at an address of this one. Its response was not used.
+    /// A broker of another cluster responded at an address of this one. Its response was not used.
     AnotherCluster {
         /// The role of the cluster.
         side: Side,
@@ -49,14 +50,14 @@ pub enum ClusterError {
         expected: Arc<str>,
         /// The cluster id of this response; "none" if it has none.
         found: Arc<str>,
-        /// The address of the broker that answered.
+        /// The address of the broker that responded.
         address: Arc<str>,
     },
-    /// A broker lacks all topics, as it does while it starts. Its response was not used.
+    /// A broker lists no topics at all, as it does while it starts. Its response was not used.
     #[doc(hidden)]
     NoTopics { side: Side },
-    /// Another variant with the words of the configuration, for which the released variants have no
-    /// field. Match on [`Self::kind`].
+    /// Wraps another variant with names from the configuration, for which the released variants
+    /// have no field. Match on [`Self::kind`].
     #[doc(hidden)]
     Labelled { label: Arc<Label>, error: Box<Self> },
 }
@@ -71,7 +72,7 @@ impl ClusterError {
         }
     }
 
-    /// The error of a cluster without a label, with this name and the files of `security`.
+    /// Labels the error with this cluster name and the files of `security`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_label(self, name: &str, security: &Security) -> Self {
@@ -129,7 +130,7 @@ impl Error for ClusterError {
     }
 }
 
-/// The text of an error, and the first of its causes that the text does not tell.
+/// The text of an error, and the first of its causes that the text does not already include.
 struct Message<'e> {
     text: String,
     cause: Option<&'e (dyn Error + 'static)>,
@@ -148,7 +149,7 @@ impl<'e> Message<'e> {
     }
 }
 
-/// A cluster that refuses us must not look like a dead one, or the operator fails over.
+/// A cluster that rejects us must not look like a dead one, or the operator fails over.
 fn connect_message<'e>(name: &str, label: &Label, error: &'e ConnectError) -> Message<'e> {
     let answers = |address: &Address| format!("{name} is reachable at {address}");
 
@@ -171,7 +172,8 @@ fn login_message<'e>(answers: &str, label: &Label, error: &'e LoginError) -> Mes
             user,
             words,
         } => {
-            // With SCRAM, a broker has the same long sentence for each wrong user and password.
+            // With SCRAM, the broker sends the same long message for every wrong user or password,
+            // so omit it.
             let (secret, words) = match mechanism {
                 Mechanism::ScramSha256 | Mechanism::ScramSha512 => ("password", ""),
                 Mechanism::Plain => ("password", words.as_str()),
@@ -213,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_names_the_cluster_whether_it_answers_and_the_file() {
+    fn an_error_names_the_cluster_whether_it_is_reachable_and_the_file_to_check() {
         let address = || "b:9093".parse().unwrap();
         let login = |error| ConnectError::Login {
             address: address(),

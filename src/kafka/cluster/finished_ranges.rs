@@ -1,5 +1,7 @@
-//! Keeps the ranges that the share groups of a cluster have finished, from one reading to the next.
-//! Must not decide whether a range still holds: `domain::groups::shares` does.
+//! Caches the *finished ranges* of a cluster's share groups between reads. A finished range is a
+//! range of offsets that a share group is known to have fully processed, even though its start
+//! offset does not show it yet. `domain::groups::shares` computes these ranges and decides whether
+//! a cached one is still valid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,10 +11,12 @@ use tokio::time::Instant;
 use truemirror_domain::groups::shares::FinishedRange;
 use truemirror_domain::types::TopicPartition;
 
-/// The ranges of a group that is not read for this long are dropped, because it may be deleted.
+/// The ranges of a group that has not been read for this long are dropped, because the group may
+/// have been deleted.
 const KEPT_FOR: Duration = Duration::from_secs(24 * 3_600);
 
-/// Without its range, a group goes on at its start offset: it repeats records, and skips none.
+/// Losing a range is safe: the group then resumes at its start offset, so it reprocesses records
+/// but skips none.
 #[derive(Default)]
 pub(crate) struct FinishedRanges(BTreeMap<Arc<str>, GroupRanges>);
 

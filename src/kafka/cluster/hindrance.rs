@@ -1,5 +1,6 @@
-//! Tells a cluster that lives, but gives us no responses, from a silent one. Must not send a
-//! request.
+//! Explains a timeout on a cluster that is alive: authentication is failing or stuck, or a quota is
+//! throttling truemirror. Such a cluster must not be mistaken for an unreachable one. This file
+//! only inspects the client's state, and sends no requests.
 
 use tokio::time::Instant;
 
@@ -7,18 +8,18 @@ use super::{Cluster, ClusterError, Lane};
 use crate::network::errors::is_access_failure;
 use crate::network::pool::Key;
 
-/// Why a cluster that lives has not answered a request in time.
+/// Why a live cluster has not responded to a request in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Hindrance {
-    /// A broker has named its versions, but the login has not succeeded.
+    /// A broker has responded to ApiVersions, but authentication has not succeeded.
     #[error("cannot authenticate with {broker}: {cause}")]
     Login {
         /// The address of the broker.
         broker: String,
-        /// The error of the login, or for whom it waits.
+        /// The authentication error, or what the authentication is waiting for.
         cause: String,
     },
-    /// A broker has muted the connection for Metadata.
+    /// A broker is throttling the connection that carries Metadata requests.
     #[error(
         "a quota is throttling truemirror's requests: raise the quota for its user or client id"
     )]
@@ -26,7 +27,7 @@ pub enum Hindrance {
 }
 
 impl ClusterError {
-    /// True if a broker has answered, and only a login or a certificate is in the way.
+    /// True if a broker has responded, and only authentication or a certificate has failed.
     #[doc(hidden)]
     pub fn is_access_failure(&self) -> bool {
         matches!(self.kind(), Self::Connect { source, .. } if is_access_failure(source))
@@ -37,13 +38,14 @@ impl Cluster {
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
         self.inner.pool.throttled_until()
     }
-    /// Why a refresh that began at `asked_at` has not ended, if a broker lives.
+    /// Why a metadata refresh that began at `asked_at` has not finished, if a broker is known to be
+    /// alive.
     #[doc(hidden)]
     pub fn hindrance(&self, asked_at: Instant) -> Option<Hindrance> {
         let options = &self.inner.options;
 
-        // The refresh can wait for the login of an earlier caller, which asks for its ticket or
-        // token for at most `connect_timeout`.
+        // The refresh may be waiting for an earlier caller's authentication, which spends at most
+        // `connect_timeout` on obtaining its ticket or token.
         if let Some(held_up) = options.secured.held_up_login()
             && asked_at <= held_up.answered_at + options.connect_timeout
         {

@@ -1,5 +1,6 @@
-//! The brokers, topics, partitions and leaders of a cluster, and the rule by which a new response
-//! replaces an old one. Must not send requests.
+//! The client's metadata cache (`Leaders`): the brokers, topics, partitions and leaders of a
+//! cluster. It also has the rules for merging a new Metadata response into the cache, so that a
+//! stale response does not bring back an old leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -136,9 +137,9 @@ impl TopicMetadata {
         }
     }
 
-    /// Returns this response, with the partitions of `known` that have a newer leader epoch.
-    /// Answers come from different brokers, and an outdated one must not bring an old leader back.
-    /// If the topic id has changed, it is another topic, and nothing of `known` stays.
+    /// Returns this response, but keeps the partitions of `known` that have a newer leader epoch.
+    /// Responses come from different brokers, and a stale one must not bring back an old leader. If
+    /// the topic ID has changed, the topic was recreated, and nothing of `known` is kept.
     fn newer_of(mut self, known: &Self) -> Self {
         if self.topic_id != known.topic_id && !self.has_only_error() {
             return self;
@@ -173,7 +174,7 @@ impl TopicMetadata {
 /// The newest metadata of all topics of interest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaders {
-    /// The brokers of the newest answer.
+    /// The brokers in the latest response.
     pub brokers: BTreeMap<BrokerId, Node>,
     /// Topics by name.
     pub topics: BTreeMap<Arc<str>, TopicMetadata>,
@@ -231,13 +232,13 @@ impl Leaders {
 /// A broker with outdated metadata catches up within this time, or the controller fences it.
 const OUTDATED_FOR: Duration = Duration::from_secs(15);
 
-/// By topic: since when all responses have had a lower leader epoch than the known one. If that
-/// lasts, the epochs have really gone back, as after a restore of the brokers' disks.
+/// For each topic, the time since which all responses have had a lower leader epoch than the cached
+/// one. If that persists, the epochs have really decreased, as after restoring the brokers' disks.
 #[derive(Debug, Default)]
 pub(crate) struct LowerEpochs(BTreeMap<Arc<str>, Instant>);
 
 impl LowerEpochs {
-    /// Takes a response. Returns the topics whose known epochs must be forgotten.
+    /// Processes a response. Returns the topics whose cached epochs must be discarded.
     pub(crate) fn expired(
         &mut self,
         known: &Leaders,
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_epoch_never_replaces_a_newer_one_unless_the_topic_is_another() {
+    fn an_older_leader_epoch_never_replaces_a_newer_one_unless_the_topic_was_recreated() {
         let none = ErrorCode::NONE;
         let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let tp = TopicPartition::new("t", 0);

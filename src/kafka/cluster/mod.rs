@@ -1,5 +1,10 @@
-//! One cluster: its id, its brokers, the leaders of the topics of interest, and connections to all
-//! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
+//! `Cluster`, the client's handle on one Kafka cluster. It pools the connections to the brokers,
+//! caches the cluster ID and the partition leaders, and refreshes them in the background for the
+//! topics that its users have registered (the *topics of interest*).
+//!
+//! Callers request a connection for a `Lane`, which is a purpose such as fetching or admin
+//! requests. Each lane has its own connection to a broker, so that a slow request delays no other
+//! kind. The only request that this file sends is Metadata.
 
 mod absence;
 mod acl_commands;
@@ -48,17 +53,18 @@ pub use crate::network::pool::{Lane, OverlapLane, cluster_id_of};
 use crate::network::sign_of_life::SignOfLife;
 use crate::network::view::View;
 
-/// The shortest time between two refreshes that callers asked for.
+/// The minimum interval between two refreshes that callers have requested.
 const REFRESH_SPACING: Duration = Duration::from_millis(100);
 
 /// The number of brokers that [`Cluster::any`] tries at the same time.
 const TRIED_AT_ONCE: usize = 3;
 
-/// The most tries of one refresh. A lost connection leads to another try at another broker.
+/// The maximum number of attempts for one refresh. After a lost connection, another broker is
+/// tried.
 const REFRESH_TRIES: u32 = 3;
 
-/// The pause between two questions while a connection is muted. It is shorter than the silence
-/// after which a stop doubts its source.
+/// The interval between liveness probes while a connection is throttled. It is shorter than the
+/// time after which a failover treats its source as unresponsive.
 const PULSE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How to reach a cluster.
@@ -66,12 +72,12 @@ const PULSE_INTERVAL: Duration = Duration::from_millis(500);
 pub struct ClusterOptions {
     /// The role of the cluster.
     pub side: Side,
-    /// The addresses for the first contact, and for a new start when all known brokers are gone:
-    /// `host:port` each.
+    /// The `host:port` addresses for the first contact, and for bootstrapping again when all known
+    /// brokers are gone.
     pub bootstrap_servers: Vec<String>,
-    /// TLS and login.
+    /// TLS and authentication.
     pub secured: Secured,
-    /// Our name in the logs and quotas of the brokers.
+    /// Our client ID, as it appears in broker logs and quotas.
     pub client_id: String,
     /// The time limit of a TCP connection to one address.
     pub connect_timeout: Duration,
@@ -88,7 +94,7 @@ pub struct ClusterOptions {
 }
 
 impl ClusterOptions {
-    /// The usual limits for these servers.
+    /// The default options for these servers.
     pub fn new(side: Side, bootstrap_servers: Vec<String>) -> Self {
         Self {
             side,
@@ -121,7 +127,8 @@ impl ClusterOptions {
         }
     }
 
-    /// The cluster in a sentence: its name, or else "the source" or "the destination".
+    /// The cluster's name for messages: the configured name, or else "the source" or "the
+    /// destination".
     #[doc(hidden)]
     pub fn name(&self) -> &str {
         let label = self.secured.label.as_ref();
@@ -129,7 +136,7 @@ impl ClusterOptions {
         name.unwrap_or(UNNAMED_CLUSTERS[self.side])
     }
 
-    /// The error of the cluster for a connection that has failed.
+    /// Wraps a connection failure in an error that names this cluster.
     #[doc(hidden)]
     pub fn connect_error(&self, source: ConnectError) -> ClusterError {
         let side = self.side;
@@ -165,12 +172,12 @@ pub enum Topics {
     Named(Vec<Arc<str>>),
 }
 
-/// What all handles on a cluster and its background refresh share.
+/// The state that all handles on a cluster and its background refresh share.
 struct ClusterState {
     options: ClusterOptions,
     bootstrap: Vec<Address>,
     pool: Pool,
-    /// The id in the first response. Responses with another id are refused.
+    /// The ID in the first response. Responses with another ID are rejected.
     cluster_id: Arc<OnceLock<Arc<str>>>,
     leaders: watch::Sender<Arc<Leaders>>,
     /// The topics that a background refresh asks for.
@@ -179,7 +186,7 @@ struct ClusterState {
     finished_ranges: Mutex<FinishedRanges>,
     slow_share_groups: Mutex<BTreeSet<Arc<str>>>,
     refresh_requested: Notify,
-    /// The broker that has responded when another one did not.
+    /// The broker that last responded while another one did not.
     preferred: Mutex<Option<BrokerId>>,
     /// Another cluster has responded to the last refresh.
     is_replaced: AtomicBool,
@@ -274,7 +281,7 @@ impl Cluster {
         })
     }
 
-    /// The same cluster with connections and topics of interest of its own.
+    /// A separate client for the same cluster, with its own connections and topics of interest.
     ///
     /// # Errors
     /// As [`Cluster::new`].
@@ -303,7 +310,7 @@ impl Cluster {
         self.inner.options.name()
     }
 
-    /// True while another cluster answers at the addresses of this one.
+    /// True while a different cluster responds at the addresses of this one.
     #[doc(hidden)]
     pub fn is_replaced(&self) -> bool {
         self.inner.is_replaced.load(Ordering::Relaxed)
@@ -320,8 +327,8 @@ impl Cluster {
         self.inner.lists_consumer_offsets.load(Ordering::Relaxed)
     }
 
-    /// All readers of share groups use the same ranges, so that a forecast and the copy of the
-    /// offsets agree.
+    /// All readers of share groups use the same cached ranges, so that a failover estimate agrees
+    /// with the offset sync.
     pub(crate) fn finished_ranges(&self) -> MutexGuard<'_, FinishedRanges> {
         let ranges = self.inner.finished_ranges.lock();
         ranges.unwrap_or_else(PoisonError::into_inner)
@@ -341,8 +348,9 @@ impl Cluster {
         self.inner.broker(id, lane).await
     }
 
-    /// Returns the connection to broker `id` for `lane`, and connects again if it broke. After a
-    /// failure the next call waits for a growing pause, so a retry loop needs no pause of its own.
+    /// Returns the connection to broker `id` for `lane`, and reconnects if it is broken. After a
+    /// failure, the next call waits with exponential backoff, so a retry loop needs no delay of its
+    /// own.
     ///
     /// # Errors
     /// If the broker is unknown (request a refresh) or cannot be reached.
@@ -350,7 +358,7 @@ impl Cluster {
         self.inner.broker(id, lane.into()).await
     }
 
-    /// Like [`Cluster::broker`], for an overlapped append.
+    /// Like [`Cluster::broker`], for appends that overlap with the destination's replication.
     #[doc(hidden)]
     pub async fn for_overlap(
         &self,
@@ -371,8 +379,9 @@ impl Cluster {
         self.inner.any(lane.into()).await
     }
 
-    /// Returns a connection to the controller for requests that create, grow or delete topics. A
-    /// quota on them mutes it, so it serves no other lane.
+    /// Returns a connection to the controller for requests that create or delete topics or add
+    /// partitions. The controller mutation quota can throttle it, so it is not shared with any
+    /// other lane.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -380,7 +389,7 @@ impl Cluster {
         self.controller_on(PoolLane::Mutations).await
     }
 
-    /// Returns a connection to the controller for requests that no mutation quota may hold up.
+    /// Returns a connection to the controller for requests that the mutation quota must not delay.
     #[doc(hidden)]
     pub async fn controller_for(&self, lane: Lane) -> Result<Connection, ClusterError> {
         self.controller_on(lane.into()).await
@@ -411,8 +420,9 @@ impl Cluster {
         self.inner.refresh(topics).await
     }
 
-    /// Says that the cluster has had topics, before this client has seen one. A listing without any
-    /// topic is then an error until it has lasted longer than the start of a broker.
+    /// Declares that the cluster is known to have had topics, even though this client has not seen
+    /// any yet. An empty listing is then an error until it has persisted for longer than a broker
+    /// takes to start.
     #[doc(hidden)]
     pub fn expect_topics(&self) {
         *self.inner.presence() = Presence::HasTopics;
@@ -465,7 +475,7 @@ impl Cluster {
         }
     }
 
-    /// Takes metadata as if a broker had sent it.
+    /// Applies metadata as if a broker had sent it.
     #[cfg(any(test, feature = "testing"))]
     pub fn learn(&self, metadata: &Metadata) {
         self.inner.absorb(metadata, true);
@@ -524,8 +534,8 @@ impl ClusterState {
         shuffle(&mut bootstrap);
         let tried = known.len() + bootstrap.len();
 
-        // Known brokers and bootstrap servers take turns. If the whole cluster has moved, all known
-        // addresses are dead, and only a bootstrap name leads to the new ones.
+        // Alternate between known brokers and bootstrap servers. If the whole cluster has moved,
+        // all known addresses are dead, and only a bootstrap name resolves to the new ones.
         let mut bootstrap = bootstrap.into_iter();
         let mut candidates = Vec::with_capacity(tried);
         for broker in known {
@@ -541,7 +551,8 @@ impl ClusterState {
         while let Some(attempt) = attempts.next().await {
             match attempt {
                 Ok(connection) => return Ok(connection),
-                // Such a failure shows that the cluster lives, so no later error replaces it.
+                // An authentication or certificate failure shows that the cluster is alive, so no
+                // later error replaces it.
                 Err(_) if last_error.as_deref().is_some_and(is_access_failure) => {}
                 Err(error) => last_error = Some(Box::new(error)),
             }
@@ -591,7 +602,7 @@ impl ClusterState {
                     self.absorb(&metadata, is_for_all_topics);
                     return Ok(Arc::new(metadata));
                 }
-                // A second Metadata request does no harm, and the next broker may answer.
+                // Repeating a Metadata request is harmless, and the next broker may respond.
                 Err(error) if error.connection_lost() && tries < REFRESH_TRIES => {
                     debug!(%side, peer = connection.peer(), %error, "metadata asked again");
                 }
@@ -609,8 +620,9 @@ impl ClusterState {
         }
     }
 
-    /// Checks a `response` that has none of the requested topics. If this client has known one of
-    /// them, a listing of the same broker must lack that topic too, and must be believable.
+    /// Verifies a `response` that has none of the requested topics. If this client knew one of them
+    /// before, a full listing from the same broker must also lack that topic, and must not look
+    /// like that of a starting broker.
     async fn confirms_absence(&self, response: &Metadata, connection: &Connection) -> bool {
         let leaders = Arc::clone(&self.leaders.borrow());
         let was_known = |name: &str| {
@@ -634,13 +646,14 @@ impl ClusterState {
         };
         let listing = Metadata::from_response(listing);
 
-        // The broker can have received its topics between both requests.
+        // The broker may have received its topics between the two requests.
         let is_back = |name: &Arc<str>| listing.id_of(name) == Some(leaders.topic_id(name));
         self.presence().believes(&listing, Instant::now()) && !vanished.into_iter().any(is_back)
     }
 
-    /// A muted connection says nothing, sometimes for minutes, whether its broker lives or not.
-    /// Brokers mute single connections, so a question on another one shows the truth. Never ends.
+    /// A throttled connection receives nothing, sometimes for minutes, whether its broker is alive
+    /// or not. Brokers throttle each connection separately, so this probes liveness on another one.
+    /// Never returns.
     async fn take_pulse_while_muted(&self) {
         let is_of_caller = |key: &Key| key.lane() != PoolLane::Pulse;
         loop {
@@ -667,7 +680,7 @@ impl ClusterState {
         response.is_ok()
     }
 
-    /// Notes if the last address that was tried belongs to another cluster.
+    /// Records whether the last address that was tried belongs to another cluster.
     fn note_connect_error(&self, source: ConnectError) -> ClusterError {
         self.presence().note_failure();
         if let ConnectError::AnotherCluster { .. } = source.decisive() {
@@ -677,8 +690,8 @@ impl ClusterState {
         self.options.connect_error(source)
     }
 
-    /// True if the broker probably asks for a login: it closed the connection, we have no login,
-    /// and the cluster has never answered.
+    /// True if the broker probably requires authentication: it closed the connection, we have no
+    /// credentials, and the cluster has never responded.
     fn wants_login(&self, error: &RequestError) -> bool {
         let is_closed = matches!(error.lost_reason(), Some(LostReason::ClosedByPeer));
         is_closed && self.options.secured.has_no_login() && self.cluster_id.get().is_none()
@@ -751,8 +764,8 @@ impl ClusterState {
     }
 }
 
-/// Refreshes metadata when a caller requests it, and when it is old. Also watches muted
-/// connections.
+/// Refreshes the metadata when a caller requests it, and when it is old. Also probes liveness while
+/// connections are throttled.
 async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
     let work = async {
         loop {

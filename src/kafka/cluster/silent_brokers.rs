@@ -1,6 +1,7 @@
-//! Asks further brokers when one is slow, and closes the connections to a broker that Metadata has
-//! dropped. A broker that falls silent closes no connection, so each request to it would otherwise
-//! wait for its whole time limit.
+//! Limits the damage of an unresponsive broker. Such a broker does not close its connections, so
+//! each request to it would wait for its full timeout. Instead, a slow request that any broker can
+//! handle is also sent to other brokers, and the connections to a broker are closed once Metadata
+//! no longer lists it.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,17 +15,18 @@ use super::{Cluster, ClusterState, Lane, Metadata};
 use crate::network::connection::{Connection, RequestError};
 use crate::network::pool::Key;
 
-/// After this time a further broker gets a request that any broker can answer.
+/// After this delay, a request that any broker can handle is also sent to another broker.
 const NEXT_BROKER_DELAY: Duration = Duration::from_secs(1);
-/// While a request waits for longer, the metadata is refreshed at this interval.
+/// While a request has been waiting for longer than this, the metadata is refreshed at this
+/// interval.
 const STALL_TIME: Duration = Duration::from_secs(2);
-/// The most further brokers that get one request.
+/// The maximum number of additional brokers that receive one request.
 const FURTHER_BROKERS: u32 = 2;
 
 type BrokerResponse<R> = Result<<R as Request>::Response, RequestError>;
 
 impl Cluster {
-    /// Sends a request that any broker can answer, and that changes nothing. `first` gets it first.
+    /// Sends a read-only request that any broker can handle, starting with `first`.
     pub(crate) async fn ask_any<R: Request>(
         &self,
         first: &Connection,
@@ -84,8 +86,8 @@ impl ClusterState {
         }
     }
 
-    /// Ends the requests to the brokers that `metadata` does not list. A response without any
-    /// broker ends nothing, because a broker that is starting can send one.
+    /// Closes the connections to brokers that `metadata` does not list. A response without any
+    /// brokers closes nothing, because a starting broker can send one.
     pub(super) fn close_unlisted(&self, metadata: &Metadata) {
         let known = Arc::clone(&self.leaders.borrow());
         for (id, node) in &known.brokers {
@@ -106,7 +108,7 @@ impl ClusterState {
             .ok();
     }
 
-    /// Ends when a broker is slow, and another broker can say whether it is gone.
+    /// Returns when a broker is slow, and there is another broker that can tell whether it is gone.
     pub(super) async fn until_stalled(&self) {
         loop {
             self.leaders

@@ -1,5 +1,6 @@
-//! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor
-//! decide which rights are needed.
+//! Formats commands for Kafka's command-line tools, such as `kafka-acls.sh`, that an operator can
+//! paste into a shell. Error messages use them as remedies, mostly to grant a missing permission.
+//! truemirror never runs them.
 
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::side::Side;
@@ -9,8 +10,8 @@ use truemirror_domain::types::TopicPartition;
 use crate::cluster::{Cluster, ClusterOptions};
 use crate::network::dial::Secured;
 
-/// Stands for a principal that only the broker knows. A shell refuses the command until the
-/// variable is set.
+/// A placeholder for a principal that only the broker knows. The shell rejects the command until
+/// the variable is set.
 const UNKNOWN_PRINCIPAL: &str = "\"User:${KAFKA_USER:?}\"";
 
 /// The last arguments of a grant whose names are prefixes.
@@ -23,15 +24,15 @@ pub struct Tools {
     /// See [`ClusterOptions::name`].
     name: String,
     server: String,
-    /// The client settings of the cluster's administrator, if connections need TLS or a login.
+    /// The administrator's client properties file, if connections need TLS or authentication.
     admin_file: Option<String>,
-    /// Gives the principal of grants.
+    /// The credentials that determine the principal in grants.
     login: Secured,
     /// Replaces the principal of `login`.
     principal: Option<String>,
 }
 
-/// Who gets the right that a command grants: one principal at one cluster.
+/// Who receives the permission that a command grants: one principal on one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Grantee {
     server: Box<str>,
@@ -64,18 +65,18 @@ impl Tools {
         }
     }
 
-    /// For a cluster at `b:9092` without TLS and login.
+    /// For a cluster at `b:9092` without TLS or authentication.
     #[cfg(any(test, feature = "testing"))]
     pub fn example(side: Side) -> Self {
         Self::new(&ClusterOptions::new(side, vec!["b:9092".to_owned()]))
     }
 
-    /// The same with the principal of another login.
+    /// Uses the principal of other credentials.
     pub fn with_login(self, login: Secured) -> Self {
         Self { login, ..self }
     }
 
-    /// The same with a principal and an administrator's file that the operator has named.
+    /// Uses a principal and an admin properties file that the operator has specified.
     pub fn with_names(self, principal: Option<String>, admin_file: Option<String>) -> Self {
         Self {
             principal,
@@ -105,7 +106,8 @@ impl Tools {
         self.principal.clone().or_else(|| self.login.principal())
     }
 
-    /// Who gets the rights of [`Self::grant`]. `None` with IAM, where no command grants a right.
+    /// Who receives the permissions of [`Self::grant`]. `None` with IAM, where no command can grant
+    /// them.
     pub fn grantee(&self) -> Option<Grantee> {
         (!self.has_iam()).then(|| Grantee {
             server: self.server.as_str().into(),
@@ -113,17 +115,18 @@ impl Tools {
         })
     }
 
-    /// True if an IAM policy grants our rights.
+    /// True if our permissions come from an IAM policy.
     pub const fn has_iam(&self) -> bool {
         self.login.has_iam()
     }
 
-    /// The name that this cluster has for a topic of the mirror.
+    /// The name of a mirrored topic on this cluster. On a source, it lacks the topic prefix.
     pub fn topic<'n>(&self, name: &'n str) -> &'n str {
         self.login.view.prefix().at_source(name)
     }
 
-    /// The same for callers that have the cluster's own names.
+    /// Disables the translation of topic names, for callers that already have the cluster's own
+    /// names.
     pub fn without_prefix(self) -> Self {
         Self {
             login: self.login.with_prefix(&TopicPrefix::default()),
@@ -161,7 +164,7 @@ impl Tools {
         words.join(" ")
     }
 
-    /// The arguments, with the name that this cluster has in place of each name behind `--topic`.
+    /// The arguments, with each name after `--topic` translated to its name on this cluster.
     fn with_own_topic_names<'w>(&self, arguments: &[&'w str]) -> Vec<&'w str> {
         let mut translated = Vec::new();
         let mut previous = "";
@@ -179,7 +182,7 @@ impl Tools {
         self.grant(operations, &resources.collect::<Vec<_>>())
     }
 
-    /// The end of a message about a missing right.
+    /// The end of a message about a missing permission.
     pub fn remedy(&self, operations: &[&str], resources: &[&str]) -> String {
         let command = self.grant(operations, resources);
         format!("grant it on {}: {command}", self.name)
@@ -238,8 +241,8 @@ impl Tools {
     }
 }
 
-/// The file with an administrator's client properties. It is never named after the side: after a
-/// failback, the password of one cluster would go to the other.
+/// The name of the administrator's client properties file. It never contains "source" or
+/// "destination": after a failback, the password of one cluster would be sent to the other.
 pub fn admin_file(cluster_name: Option<&str>, server: &str) -> String {
     match cluster_name {
         Some(name) => format!("{name}-admin.properties"),
@@ -268,9 +271,9 @@ fn in_words(resources: &[&str]) -> String {
     named.collect::<Vec<_>>().join(", ")
 }
 
-/// A name for the prose of a message. Any client chooses the name of its group, so a name that
-/// could pass for a command gets double quotes: the status page offers no command from between
-/// them.
+/// Formats a name for use in a message. Any client can choose the name of its group, so a name that
+/// could pass for a command is put in double quotes. The status page never offers quoted text as a
+/// command.
 pub fn in_prose(name: &str) -> String {
     if name.chars().all(|c| c.is_ascii_graphic() && c != '"') {
         return name.to_owned();
@@ -286,8 +289,8 @@ pub fn quoted(word: &str) -> String {
         return word.to_owned();
     }
 
-    // A terminal acts on a pasted control character, also between quotes: it could drop the opening
-    // quote.
+    // A terminal interprets a pasted control character even inside quotes, which could erase the
+    // opening quote.
     if word.contains(char::is_control) {
         let escaped = word.bytes().map(|byte| match char::from(byte) {
             c if plain(c) => c.to_string(),
@@ -338,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_in_prose_cannot_pass_for_a_command() {
+    fn a_name_in_a_message_cannot_pass_for_a_command() {
         for (name, wanted) in [
             ("billing.v1", "billing.v1"),
             ("truemirror stop --all", "\"truemirror stop --all\""),
@@ -349,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stays_one_word() {
+    fn a_quoted_name_is_a_single_shell_word() {
         for (word, wanted) in [
             ("orders.v1", "orders.v1"),
             ("orders.diverged.", "'orders.diverged.'"),
@@ -362,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_grants_the_rights_of_an_iam_login() {
+    fn with_iam_a_grant_is_an_instruction_to_change_the_policy() {
         let iam =
             "protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \"aws\"";
         let tools = tools("b:9098", iam);

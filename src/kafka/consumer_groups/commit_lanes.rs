@@ -1,10 +1,11 @@
-//! Spreads many offset commits over several connections to their coordinator. A broker reads the
-//! next request of a connection only after it has replicated the previous commit.
+//! Spreads a burst of OffsetCommit requests over several connections (*lanes*) to the group
+//! coordinator. A broker reads the next request on a connection only after it has replicated the
+//! previous commit, so a single connection would be slow.
 
 use crate::cluster::Lane;
 use crate::network::pool::PoolLane;
 
-/// So many commits are worth the login of another connection.
+/// The number of commits that justifies opening and authenticating another connection.
 const COMMITS_PER_CONNECTION: usize = 100;
 
 const MOST_CONNECTIONS: usize = 8;
@@ -18,8 +19,8 @@ pub struct CommitLanes(usize);
 pub struct CommitLane(pub(super) PoolLane);
 
 impl CommitLane {
-    /// The connection that also reads offsets. A later read sees the commit, even if nobody has
-    /// waited for its response.
+    /// The connection that also reads offsets. A later read sees the commit, even if nobody waited
+    /// for its response.
     pub const SHARED: Self = Self(PoolLane::Named(Lane::Groups));
 }
 
@@ -32,7 +33,7 @@ impl CommitLanes {
         Self((commits / COMMITS_PER_CONNECTION).clamp(1, MOST_CONNECTIONS))
     }
 
-    /// The lanes in turn, without end.
+    /// Cycles through the lanes endlessly.
     pub fn in_turn(self) -> impl Iterator<Item = CommitLane> {
         let further = (1..self.0).map(|number| CommitLane(PoolLane::Commits(number)));
         std::iter::once(CommitLane::SHARED).chain(further).cycle()
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_hundreds_of_commits_get_further_connections() {
+    fn extra_connections_are_used_only_for_hundreds_of_offset_commits() {
         for (commits, connections) in [(1, 1), (199, 1), (200, 2), (5_000, 8)] {
             let lanes = CommitLanes::for_burst(commits).in_turn().take(commits);
             let used: HashSet<_> = lanes.map(|lane| lane.0).collect();

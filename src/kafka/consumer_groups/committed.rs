@@ -1,4 +1,5 @@
-//! The offsets that a group has committed. Must not send requests.
+//! The types for a group's committed offsets, which consumer groups and share groups both use, and
+//! the test for retriable group errors. The requests are in `offsets` and `share_offsets`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::errors::is_retriable_leader_error;
 
-/// The most groups in one request. The response must fit into a frame.
+/// The maximum number of groups in one request. The response must fit into a frame.
 pub(super) const GROUPS_AT_ONCE: usize = 50;
 
 /// The offset that a group has committed for one partition.
@@ -20,10 +21,10 @@ pub struct Committed {
     pub metadata: Arc<str>,
 }
 
-/// The offsets that a group has committed, or the error of the broker that does not give them.
+/// The offsets that a group has committed, or the broker's error code.
 pub type GroupOffsets = Result<BTreeMap<TopicPartition, Committed>, ErrorCode>;
 
-/// True for a retriable error: a coordinator moves, or still loads its state.
+/// True for a retriable error: a coordinator is moving, or is still loading its state.
 pub fn is_retriable_group_error(code: ErrorCode) -> bool {
     code.is_of_coordinator() || is_retriable_leader_error(code)
 }

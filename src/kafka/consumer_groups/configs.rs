@@ -1,5 +1,5 @@
-//! Reads and changes the configs of groups (Kafka 4.0 and later). Must not decide which configs are
-//! copied.
+//! The requests that read and change group-level configs, which exist in Kafka 4.0 and later. The
+//! caller decides which configs to sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,14 +23,14 @@ const GROUP: i8 = 32;
 /// `DYNAMIC_GROUP_CONFIG`.
 const SET_FOR_GROUP: ConfigSource = ConfigSource(8);
 
-/// No request shows whether a broker has configs of groups. But this version of DescribeGroups came
-/// with the same release.
+/// No request reveals whether a broker supports group configs, but this version of DescribeGroups
+/// came with the same release.
 const DESCRIBE_GROUPS_OF_KAFKA_4: i16 = 6;
 
-/// The most groups in one request. The response has every key of every group.
+/// The maximum number of groups in one request. The response has every config of every group.
 const GROUPS_AT_ONCE: usize = 100;
 
-/// The values that are set for each group itself, or the broker's refusal.
+/// The configs that are explicitly set for each group, or the broker's error.
 pub type GroupConfigs = BTreeMap<Arc<str>, Result<Values, Refusal>>;
 
 /// Reads the configs of the selected groups that have any, or that are in `further_groups`. `None`

@@ -1,8 +1,9 @@
-//! Lists the groups of a whole cluster, and proves that the listing is complete. Must not interpret
-//! their offsets.
+//! Lists the groups of a whole cluster, and verifies that the listing is complete.
 //!
-//! Each broker lists only the groups that it coordinates. The groups of a partition of
-//! `__consumer_offsets` without a leader are in no response, and no response has an error.
+//! Each broker lists only the groups that it coordinates. If a partition of `__consumer_offsets`
+//! has no leader, its groups appear in no response, and no response has an error. So this file also
+//! checks that every coordinator was asked. If truemirror may not describe that topic, it looks up
+//! the coordinators of sample group IDs (*witnesses*) instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,13 +45,13 @@ pub enum IncompleteListing {
 #[derive(Debug)]
 pub struct GroupListing {
     pub by_broker: Vec<(BrokerId, Result<BrokerGroups, GroupCallError>)>,
-    /// Whether these brokers are all coordinators of the cluster.
+    /// Whether these brokers include every coordinator of the cluster.
     pub coverage: Result<(), IncompleteListing>,
 }
 
 impl GroupListing {
-    /// `known` has groups that the cluster has had. Their coordinators stand for all others if
-    /// truemirror may not describe `__consumer_offsets`.
+    /// `known` has groups that the cluster has had before. If truemirror may not describe
+    /// `__consumer_offsets`, their coordinators serve as a sample of all coordinators.
     #[truemirror_host::boxed]
     pub async fn read(
         cluster: &Cluster,
@@ -65,7 +66,8 @@ impl GroupListing {
         }
         let responses = join_all(requests).await;
 
-        // After an error the listing is incomplete anyway, and a dead cluster gets no second wait.
+        // After an error the listing is incomplete anyway, so do not wait for a dead cluster a
+        // second time.
         let mut coverage = Ok(());
         if responses.iter().all(Result::is_ok) {
             let groups = responses
@@ -130,8 +132,8 @@ pub async fn groups_with_members(
     Ok(active)
 }
 
-/// Those of `scopes` in which truemirror may not describe all groups. ListGroups leaves such groups
-/// out without an error.
+/// The `scopes` in which truemirror is not authorized to describe all groups. ListGroups omits such
+/// groups without an error.
 #[truemirror_host::boxed]
 pub async fn hidden_scopes(
     cluster: &Cluster,

@@ -1,5 +1,6 @@
-//! Requests about the applications' groups: members, committed offsets and configs. Must not decide
-//! which groups are copied.
+//! Requests about the applications' consumer groups and share groups: their members, committed
+//! offsets and configs. `sync::groups` decides what to sync. The group that truemirror's own
+//! processes form is in `membership`.
 
 pub mod commit_lanes;
 pub mod committed;

@@ -1,5 +1,6 @@
-//! Reads which groups a broker coordinates and which offsets they have committed, and commits
-//! offsets for a group without members. Must not decide which offsets are committed.
+//! The requests for syncing consumer offsets: list the groups that a broker coordinates, fetch
+//! their committed offsets, find coordinators, and commit offsets for a group without members. The
+//! caller decides which offsets to commit.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -41,11 +42,12 @@ const GROUP: i8 = 0;
 const FIRST_BATCHED_FIND_COORDINATOR: i16 = 4;
 const FIRST_BATCHED_OFFSET_FETCH: i16 = 8;
 
-/// The most keys in one FindCoordinator request. The response has only a broker for each key.
+/// The maximum number of keys in one FindCoordinator request. The response has only one broker for
+/// each key.
 const COORDINATORS_AT_ONCE: usize = 1_000;
 
-/// So many batched OffsetFetch requests are in flight, so that thousands of groups do not take a
-/// round trip for each batch.
+/// The number of batched OffsetFetch requests in flight, so that thousands of groups do not cost
+/// one round trip per batch.
 const BATCHES_IN_FLIGHT: usize = 4;
 
 /// Why a request about groups has no usable response.
@@ -55,10 +57,10 @@ pub enum GroupCallError {
     /// The broker cannot be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The broker did not answer.
+    /// The broker did not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The broker refused the whole request.
+    /// The broker rejected the whole request.
     #[error("{api} was rejected: {code}")]
     Refused {
         /// The name of the request.
@@ -107,12 +109,12 @@ pub async fn list_share_groups(
     Ok(shares.map(|group| group.group_id.as_str().into()).collect())
 }
 
-/// True if a listed group has members. Brokers before 2.6 do not say it.
+/// True if a listed group has members. Brokers before 2.6 do not report this.
 pub fn has_members(group: &ListedGroup) -> bool {
     !matches!(group.group_state.as_str(), "" | "Empty" | "Dead")
 }
 
-/// True if the error of a commit says that the group has members.
+/// True if this error of an offset commit means that the group has members.
 pub fn refuses_for_members(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -132,15 +134,15 @@ pub struct BrokerGroups {
     pub shares: Vec<Arc<str>>,
     /// The number of groups of a kind that truemirror does not copy.
     pub others: usize,
-    /// The number of selected groups with an open transactional commit. Their offsets are those of
-    /// their finished commits.
+    /// The number of selected groups with an open transactional offset commit. They are listed with
+    /// their last completed commits.
     pub unstable: u64,
     /// The names of the groups that `unstable` counts.
     pub open: Vec<Arc<str>>,
 }
 
-/// Asks a broker for its groups, and for the committed offsets of the selected ones. A share group
-/// has its start offsets.
+/// Asks a broker for its groups, and for the committed offsets of the selected ones. For a share
+/// group, these are its start offsets.
 ///
 /// # Errors
 /// [`GroupCallError`].
@@ -155,8 +157,8 @@ pub async fn read_groups(
     Ok(groups)
 }
 
-/// Like [`read_groups`], but a share group of a source has the offsets at which it can go on in a
-/// copy.
+/// Like [`read_groups`], but a share group on a source gets the offsets from which it can resume on
+/// the destination.
 ///
 /// # Errors
 /// [`GroupCallError`].
@@ -193,8 +195,8 @@ async fn read_consumer_groups(
         }
     }
 
-    // Only a request for stable offsets shows open commits. It hides the finished commits of their
-    // partitions.
+    // Only a request for stable offsets reveals open transactional commits. But it then hides the
+    // completed commits of those partitions, so such groups are read again.
     let mut unstable = Vec::new();
     let responses = fetch_committed(connection, &consumers, OpenCommits::Refuse, timeout).await?;
     for (group, offsets) in responses {
@@ -215,7 +217,7 @@ async fn read_consumer_groups(
 /// necessary.
 ///
 /// # Errors
-/// [`RequestError`] if the broker does not answer.
+/// [`RequestError`] if the broker does not respond.
 #[truemirror_host::boxed]
 pub async fn read_offsets(
     connection: &Connection,
@@ -232,7 +234,7 @@ pub async fn read_offsets(
 /// by [`read_groups_at`], and left out if the broker does not know them.
 ///
 /// # Errors
-/// If the broker cannot be reached or does not answer.
+/// If the broker cannot be reached or does not respond.
 pub async fn read_offsets_at(
     cluster: &Cluster,
     coordinator: BrokerId,
@@ -253,8 +255,8 @@ pub async fn read_offsets_at(
 /// The start and the high watermark of each log.
 pub type Logs = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 
-/// Asks the leaders of these partitions for the start and the high watermark of each log. Returns
-/// the leaders that did not answer too. Leaves out a partition without a leader, or whose leader
+/// Asks the leaders of these partitions for the log start offset and the high watermark. Also
+/// returns the leaders that did not respond. Omits a partition without a leader, or whose leader
 /// has just changed.
 pub async fn logs(
     cluster: &Cluster,
@@ -286,7 +288,7 @@ pub async fn logs(
 /// transactional commit has the offset of its last finished commit.
 ///
 /// # Errors
-/// [`RequestError`] if the broker does not answer.
+/// [`RequestError`] if the broker does not respond.
 pub async fn fetch_offsets(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -430,7 +432,8 @@ fn group_offsets<'a>(
             return Err(error_code);
         }
 
-        // A refused partition is treated like one without an offset: nothing is copied for it.
+        // A partition with an error is treated like one without an offset: nothing is synced for
+        // it.
         if error_code.is_none() && offset >= 0 {
             let topic = reuse_text(topic, &mut last_topic);
             let metadata = reuse_text(metadata.map_or("", StrBytes::as_str), &mut last_metadata);
@@ -453,7 +456,7 @@ fn reuse_text(text: &str, last: &mut Arc<str>) -> Arc<str> {
 /// now.
 ///
 /// # Errors
-/// [`GroupCallError`] if no broker answers.
+/// [`GroupCallError`] if no broker responds.
 pub async fn coordinators(
     cluster: &Cluster,
     groups: &[Arc<str>],
@@ -512,7 +515,7 @@ fn coordinators_in(
         Ok(broker)
     };
 
-    // An old version answers for one group, and has no list.
+    // An old version responds for one group, and has no list.
     if response.coordinators.is_empty() {
         let result = coordinator(response.error_code, response.node_id);
         let group = groups.iter().take(1).cloned();
@@ -549,12 +552,12 @@ pub async fn commit_at(
 }
 
 /// Commits offsets for a group without members, at its coordinator. Returns an error code for each
-/// partition. A group with members refuses all offsets with UNKNOWN_MEMBER_ID
+/// partition. If the group has members, all offsets are rejected with UNKNOWN_MEMBER_ID
 /// (`GroupMetadataManager`, `ConsumerGroup.validateOffsetCommit`). The request has no leader epoch,
 /// because the epochs of two clusters are unrelated.
 ///
 /// # Errors
-/// [`RequestError`] if the broker does not answer. The offsets may have been committed.
+/// [`RequestError`] if the broker does not respond. The offsets may still have been committed.
 pub async fn commit_offsets(
     connection: &Connection,
     group: &Arc<str>,

@@ -1,5 +1,5 @@
-//! Finds the groups that read topics now: a group reads a topic if it has members, and a commit or
-//! an assignment for the topic. Must not decide what follows from it.
+//! Finds the consumer groups that are currently reading each topic. A group counts as reading a
+//! topic if it has members, and either a committed offset or an assignment for the topic.
 //!
 //! A consumer without a group, or with a group that has no members (`assign()`), is invisible to
 //! every request.
@@ -34,7 +34,7 @@ use crate::network::connection::Connection;
 /// For each topic that groups read, one of these groups.
 pub type Readers = BTreeMap<Arc<str>, Arc<str>>;
 
-/// The most members that a sentence names.
+/// The maximum number of members that a message names.
 const NAMED_MEMBERS: usize = 3;
 
 /// A group that has members.
@@ -52,7 +52,8 @@ pub struct ActiveGroup {
 }
 
 impl ActiveGroup {
-    /// The assigned topics. During a rebalance there are none, so the committed offsets count.
+    /// The assigned topics. During a rebalance there are none, so the topics with committed offsets
+    /// are used.
     pub fn topics(&self) -> &BTreeSet<Arc<str>> {
         if self.assigned.is_empty() {
             &self.committed
@@ -147,7 +148,7 @@ pub async fn active_groups(
             }
         }
     }
-    // Members go on reading for a while after their group has lost its coordinator.
+    // Members keep reading for a while after their group has lost its coordinator.
     let asked: Vec<_> = leaders.brokers.keys().copied().collect();
     check_coverage(cluster, &asked, &[], timeout).await?;
     Ok(readers)
@@ -230,7 +231,7 @@ pub async fn readers_at(
     }
     committing_groups.extend(active.kip_848);
 
-    // A commit counts too, because a group has no assignment during a rebalance.
+    // Committed offsets count too, because a group has no assignment during a rebalance.
     let mut commits = read_offsets(&connection, &committing_groups, &[], timeout).await?;
     commits.extend(read_share_offsets(cluster, broker, &active.shares, timeout).await);
     for (group, offsets) in commits {
@@ -307,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_without_an_assignment_hides_no_other_member() {
+    fn a_member_without_an_assignment_does_not_hide_the_topics_of_other_members() {
         let assignment = ConsumerProtocolAssignment {
             assigned_partitions: by_topic(&[TopicPartition::new("orders", 1)]),
             user_data: None,

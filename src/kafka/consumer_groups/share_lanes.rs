@@ -1,9 +1,9 @@
-//! Keeps a share group without its share coordinator from delaying other groups. Must not interpret
-//! the offsets.
+//! Reads the offsets of share groups in such a way that a group whose share coordinator is
+//! unavailable does not delay other groups.
 //!
-//! Kafka retries a request about such a group for about 30 s, and serves nothing else on that
-//! connection meanwhile. So share groups have a connection of their own with a short time limit,
-//! and a group that has exceeded the limit moves to a second one.
+//! Kafka retries a request about such a group for about 30 s, and meanwhile serves nothing else on
+//! that connection. So share groups have their own connection (*lane*) with a short timeout, and a
+//! group that has timed out moves to a second one.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -77,8 +77,8 @@ struct Coordinator<'c> {
 }
 
 impl Coordinator<'_> {
-    /// A source gives the positions that are to be copied. A destination gives its start offsets,
-    /// because only these are set there. `None` without a response.
+    /// On a source, returns the positions to sync. On a destination, returns the start offsets,
+    /// because only those are set there. `None` without a response.
     async fn read(
         &self,
         lane: PoolLane,

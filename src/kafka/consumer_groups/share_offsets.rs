@@ -1,5 +1,5 @@
-//! Reads the start offsets and the lag of share groups, and sets start offsets for a group without
-//! members. Must not decide which offsets are set.
+//! The requests that read the start offsets and the lag of share groups (KIP-932), and that set the
+//! start offsets of a group without members. The caller decides which offsets to set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::network::connection::{Connection, RequestError};
 /// The state of a share group in each partition with a start offset, or the error of the broker.
 pub(super) type ShareStates = Result<BTreeMap<TopicPartition, ShareState>, ErrorCode>;
 
-/// True if the broker at the other end supports share groups, and both requests of this module.
+/// True if the connected broker supports share groups, and both requests of this module.
 pub fn knows_share_groups(connection: &Connection) -> bool {
     let describes = connection.version_of::<DescribeShareGroupOffsetsRequest>();
     let alters = connection.version_of::<AlterShareGroupOffsetsRequest>();
@@ -37,7 +37,7 @@ pub fn knows_share_groups(connection: &Connection) -> bool {
 /// has none.
 ///
 /// # Errors
-/// [`RequestError`] if the broker does not answer.
+/// [`RequestError`] if the broker does not respond.
 pub async fn fetch_share_offsets(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -47,7 +47,7 @@ pub async fn fetch_share_offsets(
     Ok(as_commits(groups, |state| state.start_offset))
 }
 
-/// Gives each partition of each share group the commit at `offset_of`.
+/// Presents each partition of each share group as a committed offset, which `offset_of` supplies.
 pub(super) fn as_commits<T>(
     groups: BTreeMap<Arc<str>, Result<BTreeMap<TopicPartition, T>, ErrorCode>>,
     offset_of: fn(T) -> i64,
@@ -115,8 +115,8 @@ fn request_for_all_topics(group: &Arc<str>) -> DescribeShareGroupOffsetsRequest 
     }
 }
 
-/// The topics of these share groups, also without a start offset. `None` if their coordinator is
-/// moving or loading.
+/// The topics of these share groups, including those without a start offset. `None` if their
+/// coordinator is moving or loading.
 pub async fn share_group_topics(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -135,8 +135,8 @@ pub async fn share_group_topics(
 }
 
 fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
-    // Each partition has its own share coordinator. An offset that is unknown for the moment must
-    // not look like no offset.
+    // Each partition has its own share coordinator. A temporarily unavailable offset must not be
+    // mistaken for a missing one.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let mut codes = partitions.map(|partition| partition.error_code);
     let is_retriable = |code: &ErrorCode| {
@@ -164,11 +164,11 @@ fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
 }
 
 /// Sets the start offsets of a share group without members, at its coordinator. Returns an error
-/// code for each partition. A group with members refuses the request with NON_EMPTY_GROUP
+/// code for each partition. If the group has members, the request is rejected with NON_EMPTY_GROUP
 /// (`ShareGroup.validateOffsetsAlterable`).
 ///
 /// # Errors
-/// [`RequestError`] if the broker does not answer. The offsets may have been set.
+/// [`RequestError`] if the broker does not respond. The offsets may still have been set.
 pub async fn alter_share_offsets(
     connection: &Connection,
     group: &Arc<str>,

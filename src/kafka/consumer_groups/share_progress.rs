@@ -1,5 +1,7 @@
-//! Reads how far share groups have got: their states, the high watermarks, and their states again.
-//! Must not interpret them: `domain::groups::shares` does, and says why this order is safe.
+//! Measures how far share groups have progressed. A group's start offset can trail behind what it
+//! has really processed, so this takes three readings in order: the group's start offset and lag,
+//! the high watermarks, and the start offset and lag again. `domain::groups::shares` derives the
+//! position from them, and explains why this order is safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,11 +22,11 @@ pub type GroupProgress = Result<BTreeMap<TopicPartition, ShareProgress>, ErrorCo
 
 type HighWatermarks = BTreeMap<TopicPartition, EndsResult<1>>;
 
-/// Reads the progress of share groups of `cluster`. `coordinator` leads to the broker that
-/// coordinates them.
+/// Reads the progress of share groups of `cluster`. `coordinator` is a connection to the broker
+/// that coordinates them.
 ///
 /// # Errors
-/// [`RequestError`] if the coordinator does not answer.
+/// [`RequestError`] if the coordinator does not respond.
 #[truemirror_host::boxed]
 pub async fn read_share_progress(
     cluster: &Cluster,
@@ -58,7 +60,7 @@ pub async fn read_share_progress(
     Ok(by_group)
 }
 
-/// Joins the three responses about one group.
+/// Combines the three responses about one group.
 fn readings(
     before: &ShareStates,
     high_watermarks: &HighWatermarks,
@@ -75,7 +77,8 @@ fn readings(
             // The cluster need not know the leaders of a topic that is not mirrored.
             Some(Err(EndsError::NoLeader(_))) if !is_known => None,
             None => None,
-            // The group waits for a later reading, so that it does not fall to its start offset.
+            // Fail the group until a later reading, so that its position does not fall back to its
+            // start offset.
             Some(Err(_)) => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
         };
         let reading = ShareReading {
@@ -88,7 +91,8 @@ fn readings(
     Ok(readings)
 }
 
-/// Returns the progress of a group, and keeps its finished ranges for the next reading.
+/// Returns the progress of a group, and caches the ranges that it has fully processed for the next
+/// reading.
 fn note_progress(
     cluster: &Cluster,
     group: &Arc<str>,
@@ -122,7 +126,7 @@ mod tests {
     use crate::cluster::Metadata;
 
     #[test]
-    fn a_group_waits_for_the_leader_of_a_mirrored_partition_only() {
+    fn a_missing_leader_is_an_error_only_for_a_mirrored_partition() {
         let leaderless = MetadataResponsePartition::default().with_leader_id((-1).into());
         let mirrored = MetadataResponseTopic::default()
             .with_name(Some(text("mirrored")))

@@ -1,5 +1,6 @@
-//! The requests of a member to the coordinator of the group, one function for each, and their
-//! errors. Must not choose the member's next step.
+//! The requests that a truemirror process sends to the coordinator of the Kafka group in which the
+//! processes share their partitions: FindCoordinator, JoinGroup, SyncGroup, Heartbeat and
+//! LeaveGroup. It also defines their timeouts and errors. `GroupMember` decides when to send them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub(super) enum CallError {
 /// A member's next step after a failed request.
 #[derive(Debug)]
 pub(super) enum MemberError {
-    /// The member ends.
+    /// The member terminates.
     Fatal(GroupError),
     /// The member joins again, for this reason.
     Rejoin(&'static str),
@@ -95,21 +96,20 @@ impl Calls {
         }
     }
 
-    /// The time from the sending of one heartbeat to the next. It is a second at most, because
-    /// members learn from heartbeats that a new generation begins, and no partition moves before
-    /// all members have joined.
+    /// The interval between heartbeats. It is at most a second, because members learn of a
+    /// rebalance from heartbeats, and no partition moves before all members have joined.
     pub(super) fn heartbeat_interval(&self) -> Duration {
         (self.session_timeout / 3).min(Duration::from_secs(1))
     }
 
-    /// How long a leader waits until it knows the work. After that it assigns only the partitions
-    /// that members already own.
+    /// How long the group leader waits for the list of partitions to assign. After that it assigns
+    /// only the partitions that members already own.
     pub(super) fn work_timeout(&self) -> Duration {
         self.session_timeout / 5
     }
 
-    /// The time limit of requests that are answered at once. It leaves time to repeat a lost
-    /// heartbeat before the lease ends.
+    /// The timeout for requests that get an immediate response. It leaves time to repeat a lost
+    /// heartbeat before the member's lease (its permission to act as an owner) expires.
     pub(super) fn short_timeout(&self) -> Duration {
         self.session_timeout / 4
     }
@@ -122,7 +122,7 @@ impl Calls {
         self.session_timeout * 2
     }
 
-    /// The time limit of requests that wait for other members.
+    /// The timeout for requests that wait for other members.
     fn long_timeout(&self) -> Duration {
         self.rebalance_timeout() + self.short_timeout()
     }
@@ -146,7 +146,8 @@ impl Calls {
             .await?;
         let coordinator = read_coordinator(response)?;
 
-        // The connection goes to the address in the metadata, so that must be the coordinator's.
+        // Connections use the address in the metadata, so make sure that it matches the
+        // coordinator's.
         let address = Address {
             host: coordinator.host,
             port: u16::try_from(coordinator.port).unwrap_or_default(),
@@ -173,8 +174,8 @@ impl Calls {
         Ok(connection)
     }
 
-    /// Sends a heartbeat. It has a connection of its own, because a coordinator answers nothing
-    /// else on a connection on which a JoinGroup waits. Returns when the heartbeat was sent, and
+    /// Sends a heartbeat. It has its own connection, because a coordinator handles nothing else on
+    /// a connection with a pending JoinGroup. Returns the time at which the heartbeat was sent, and
     /// the error code.
     pub(super) async fn heartbeat(
         &mut self,
@@ -257,7 +258,7 @@ impl Calls {
         };
         let response = connection.call(&request, self.short_timeout()).await?;
 
-        // An error of the whole request counts before the error of our member.
+        // A top-level error takes precedence over the error of our member.
         let member_code = response.members.first().map(|member| member.error_code);
         let code = response.error_code.ok().err().or(member_code);
         match code.unwrap_or_default() {

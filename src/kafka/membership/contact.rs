@@ -1,6 +1,7 @@
-//! Keeps contact with the coordinator of the group: sends heartbeats, also while the member joins,
-//! and interprets the coordinator's error codes. Must not join, nor change which partitions the
-//! member owns.
+//! The part of `GroupMember` that keeps its session with the group coordinator alive. It sends
+//! heartbeats, even during a rebalance, and maps the coordinator's error codes to the member's next
+//! step: retry, rejoin or terminate. Each successful heartbeat renews the *lease*, the time for
+//! which this process may act as the owner of its partitions.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,16 +23,16 @@ use crate::network::connection::{Connection, Pending};
 /// generation has begun, and until then the moving partitions have no owner.
 pub(super) const MOVING_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The number of failures in a row that leads to a warning in the log: about two seconds.
+/// The number of consecutive failures before a warning is logged: about two seconds.
 const FAILURES_BEFORE_WARNING: u32 = 7;
 
-/// The same number for a coordinator that moves or loads: about half a minute. A new cluster needs
-/// some seconds to create the topic of its groups.
+/// The same threshold for a coordinator that is moving or loading: about half a minute. A new
+/// cluster needs a few seconds to create `__consumer_offsets`.
 const SETTLING_FAILURES_BEFORE_WARNING: u32 = 20;
 
 impl GroupMember {
-    /// Sends a heartbeat. An error is a reason to join again. An unreachable coordinator is no such
-    /// reason.
+    /// Sends a heartbeat. An error means that the member must rejoin. An unreachable coordinator is
+    /// not an error.
     pub(super) async fn heartbeat(&mut self) -> Result<(), MemberError> {
         self.schedule_heartbeat();
         let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
@@ -53,8 +54,8 @@ impl GroupMember {
             return Err(error);
         };
 
-        // The member keeps its place. Only the coordinator is missing, and the same generation goes
-        // on at the next one.
+        // The member stays in the group. Only the coordinator is missing, and the same generation
+        // continues on the next one.
         self.calls.forget_coordinator();
         self.note_failure(&error);
         self.pause(self.failures).await;
@@ -85,7 +86,8 @@ impl GroupMember {
     ) -> Result<R::Response, MemberError> {
         let mut response = pin!(response);
         loop {
-            // A heartbeat is of use only with an assignment, and without a missed generation.
+            // A heartbeat is useful only if the member has an assignment and has not missed a
+            // generation.
             let can_renew_lease = self.generation >= 0 && self.continuity == Continuity::Unbroken;
             let due = can_renew_lease.then_some(self.heartbeat_due);
             tokio::select! {
@@ -111,13 +113,13 @@ impl GroupMember {
                 }
                 Ok((_, ErrorCode::FENCED_INSTANCE_ID)) => return Err(self.on_fenced()),
                 Ok((_, ErrorCode::UNKNOWN_MEMBER_ID)) => self.note_missed_generation(),
-                // Either our generation is over, and the awaited response is on its way. Or the
-                // coordinator moves, and the awaited answer will report it.
+                // Either our generation is over and the awaited response is on its way, or the
+                // coordinator is moving and the awaited response will report that.
                 Ok((_, code)) => debug!(%code, "heartbeat while joining"),
                 Err(error) => {
-                    // A coordinator that does not answer heartbeats will not answer the waiting
-                    // request either. The waiting request would delay all later ones on its
-                    // connection, so this connection is closed.
+                    // A coordinator that does not respond to heartbeats will not respond to the
+                    // pending request either. That request would delay all later ones on its
+                    // connection, so close the connection.
                     connection.close();
                     return Err(self.on_coordinator_lost(error));
                 }
@@ -175,8 +177,8 @@ impl GroupMember {
         }
     }
 
-    /// Counts a failure. Logs one warning if there are many, and no other before the coordinator
-    /// answers again.
+    /// Counts a failure. Logs one warning after many failures, and no more until the coordinator
+    /// responds again.
     pub(super) fn note_failure(&mut self, error: &CallError) {
         self.failures = self.failures.saturating_add(1);
         let message = chain(error);

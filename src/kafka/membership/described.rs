@@ -1,5 +1,6 @@
-//! The truemirror processes of a cluster, as the coordinator of their group describes them to any
-//! client. Must not join the group.
+//! Discovers the truemirror processes that run alongside a cluster, by describing the Kafka group
+//! that they form and decoding each member's metadata. It does not join the group, so commands can
+//! use it.
 
 use std::sync::Arc;
 
@@ -22,10 +23,11 @@ pub struct DescribedMember {
     pub page: Option<MemberPage>,
 }
 
-/// `None` if no broker describes the group, or if its members are joining.
+/// The members of `group`. `None` if no broker describes the group, or during a rebalance.
 #[truemirror_host::boxed]
 pub async fn describe_members(cluster: &Cluster, group: &Arc<str>) -> Option<Vec<DescribedMember>> {
-    // FindCoordinator would make a new cluster create `__consumer_offsets`.
+    // Ask all brokers, because FindCoordinator would make a new cluster create
+    // `__consumer_offsets`.
     let mut requests = Vec::new();
     for id in cluster.leaders().brokers.keys().copied() {
         let request = async move {
@@ -40,7 +42,7 @@ pub async fn describe_members(cluster: &Cluster, group: &Arc<str>) -> Option<Vec
         return None;
     }
 
-    // Only the coordinator of the group answers without an error.
+    // Only the coordinator of the group responds without an error.
     let (described, _) = select_ok(requests).await.ok()?;
     let members = described.members.into_iter().map(|member| {
         let subscription: ConsumerProtocolSubscription = decode(member.member_metadata).ok()?;

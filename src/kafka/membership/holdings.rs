@@ -1,5 +1,7 @@
-//! The partitions that this member owns and those that it must release, and how the other tasks
-//! learn of them. Must not talk to the group.
+//! Tracks which partitions this process owns in the Kafka group of truemirror processes
+//! (*sidecars*), and which ones it must release after a rebalance. `Holdings` is the group member's
+//! own record. The tasks that do the mirroring watch it as a `Membership` through a `GroupHandle`,
+//! and use the same handle to report that they have released a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -14,13 +16,12 @@ use truemirror_wire::consumer_protocol::MemberData;
 use super::Lease;
 use crate::network::connect::Address;
 
-/// The data of one member, as it told the others when it last joined.
+/// The identity of one member, as it announced it when it last joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The sidecar's id, which is the `group.instance.id` of its place in the group. Each process
-    /// needs an id of its own.
+    /// The ID of the process, which is its `group.instance.id`. Each process needs a unique ID.
     pub sidecar_id: Arc<str>,
-    /// The destination broker beside which it runs, if any.
+    /// The destination broker that it runs alongside, if any.
     pub broker_id: Option<BrokerId>,
     /// Where the other sidecars reach it.
     pub advertised: Address,
@@ -59,12 +60,13 @@ impl Identity {
 
 /// The partitions that the group assigns to this member.
 ///
-/// The process must stop work on a partition that is in none of the three sets *at once*: another
-/// member may own it already. It must finish the work on partitions in `revoking`, and then report
-/// them with [`GroupHandle::given_up`]. No other member begins before that.
+/// The process must *immediately* stop working on a partition that is in none of the three sets,
+/// because another member may already own it. It must finish its work on the partitions in
+/// `revoking`, and then report them with [`GroupHandle::given_up`]. No other member starts on them
+/// before that.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// The serial number of this membership in the process. It grows with every change.
+    /// A version number within this process, which increases with every change.
     pub round: u64,
     /// The group's generation; -1 before the first.
     pub generation: i32,
@@ -74,7 +76,7 @@ pub struct Membership {
     pub mirror: BTreeSet<TopicPartition>,
     /// The partitions of the state topic that this member owns.
     pub state: BTreeSet<i32>,
-    /// Partitions of both kinds that go to another member and are not released yet.
+    /// Partitions of either kind that are moving to another member and have not been released yet.
     pub revoking: BTreeSet<TopicPartition>,
     /// All members, this one included, in the order of their ids.
     pub members: Vec<Identity>,
@@ -83,20 +85,20 @@ pub struct Membership {
     pub gaps: u64,
 }
 
-/// The values that the member and its handles leave for each other.
+/// The state that the member and its handles share.
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     /// The revoking partitions, each with the [`Membership::round`] in which it was revoked.
     revoking: Mutex<BTreeMap<TopicPartition, u64>>,
     /// Wakes the member when partitions were released.
     pub(super) given_up: Notify,
-    /// The fingerprint of the configuration that is in force here.
+    /// The fingerprint of this process's current configuration.
     config_fingerprint: AtomicU64,
     /// Wakes the member when this fingerprint has changed, so that it tells the others.
     pub(super) reconfigured: Notify,
-    /// The mirrors of this process.
+    /// The *offer* of this process: the mirrors that it can run.
     offer: Mutex<Option<Arc<Offer>>>,
-    /// The report on the network paths of this process.
+    /// This process's report on its network connectivity.
     pub(super) paths: watch::Sender<Paths>,
     /// The offers of all members in the last generation, without topics.
     pub(super) offers: watch::Sender<Arc<Offers>>,
@@ -161,7 +163,7 @@ impl GroupHandle {
         &self.lease
     }
 
-    /// The fingerprint of the configuration that is in force here.
+    /// The fingerprint of this process's current configuration.
     pub fn config_fingerprint(&self) -> u64 {
         self.mailbox.config_fingerprint()
     }
@@ -172,8 +174,8 @@ impl GroupHandle {
         self.mailbox.reconfigured.notify_one();
     }
 
-    /// Sets the mirrors of this process. The member joins again if the leader of the group must
-    /// know of the change.
+    /// Sets the mirrors that this process can run. The member rejoins if the group leader needs to
+    /// know about the change.
     #[doc(hidden)]
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
@@ -185,7 +187,8 @@ impl GroupHandle {
         }
     }
 
-    /// Sets the report on the paths of this process. The member joins again to tell the others.
+    /// Sets this process's report on its network connectivity. The member rejoins to tell the
+    /// others.
     #[doc(hidden)]
     pub fn set_paths(&self, paths: &Paths) {
         if *self.mailbox.paths.borrow() != *paths {
@@ -249,9 +252,9 @@ impl GroupHandle {
         self.mailbox.given_up.notify_one();
     }
 
-    /// Makes the member leave the group when it stops: it releases its partitions and gives up its
-    /// place, so that the others need not wait for the end of its session. Without this call it
-    /// keeps its place for a restart.
+    /// Makes the member leave the group when it stops. It releases its partitions and sends
+    /// LeaveGroup, so that the others need not wait for its session to expire. Without this call,
+    /// it keeps its static membership for a restart.
     pub fn leave_on_stop(&self) {
         self.mailbox.leave.store(true, Ordering::Release);
     }
@@ -273,7 +276,7 @@ impl GroupHandle {
         (published, handle)
     }
 
-    /// The session ends, or begins anew.
+    /// Ends the session, or starts a new one.
     pub fn set_contact(&self, is_there: bool) {
         if is_there {
             self.lease.open(super::lease::boot_time());
@@ -326,7 +329,7 @@ impl Holdings {
     }
 
     /// The partitions that no other member may get yet: those that are owned, and those that are
-    /// not released.
+    /// revoked but not yet released.
     pub(super) fn claims(&self) -> BTreeSet<TopicPartition> {
         let revoking = self.mailbox.revoking();
         self.held.iter().chain(revoking.keys()).cloned().collect()
@@ -341,9 +344,9 @@ impl Holdings {
         !self.mailbox.revoking().is_empty()
     }
 
-    /// Puts a new assignment in force. Owned partitions that it does not contain become revoking.
-    /// After a broken continuity they are dropped at once, because another member may have owned
-    /// them.
+    /// Applies a new assignment. Owned partitions that it does not contain become revoking. If the
+    /// member may have missed a generation, they are dropped immediately instead, because another
+    /// member may have owned them.
     pub(super) fn assign(&mut self, assigned: BTreeSet<TopicPartition>, continuity: Continuity) {
         self.round += 1;
         let mut revoking = self.mailbox.revoking();
@@ -425,8 +428,8 @@ mod tests {
         handle.given_up(first.round, &tps(&[2]));
         assert!(holdings.is_giving_up());
         assert_eq!(holdings.claims(), tps(&[1, 3]));
-        // Partition 3 comes back and is revoked again. The report about the first time does not
-        // count for the second.
+        // Partition 3 comes back and is revoked again. The report about the first revocation does
+        // not count for the second.
         holdings.assign(tps(&[1, 3]), Continuity::Unbroken);
         assert!(!holdings.is_giving_up());
         holdings.assign(tps(&[1]), Continuity::Unbroken);
@@ -439,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_gap_unassigned_partitions_are_gone_at_once() {
+    fn after_a_missed_generation_unassigned_partitions_are_dropped_immediately() {
         let (mut holdings, handle) = handle();
         holdings.assign(tps(&[1, 2]), Continuity::Unbroken);
         holdings.assign(tps(&[2]), Continuity::Unbroken);
@@ -454,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn both_kinds_are_separate_and_a_deadline_ends_the_release() {
+    fn state_and_mirror_partitions_are_listed_separately_and_can_be_force_released() {
         let (mut holdings, handle) = handle();
         let mut mixed = tps(&[1]);
         mixed.insert(TopicPartition::new(STATE_TOPIC, 7));
@@ -477,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_survives_the_way_through_the_group() {
+    fn an_identity_round_trips_through_the_member_data() {
         for broker_id in [None, Some(BrokerId(0)), Some(BrokerId(7))] {
             let identity = Identity {
                 sidecar_id: "s".into(),

@@ -1,5 +1,9 @@
-//! Computes the assignment as the leader of the group, from the subscriptions that the members sent
-//! when they joined. Must not talk to the group.
+//! The group leader's side of a rebalance among truemirror processes. It decodes the members'
+//! subscriptions, computes the assignment with `domain::assign`, and encodes it for SyncGroup. It
+//! sends no requests.
+//!
+//! The *work* is the list of partitions that need an owner. A member's *claims* are the partitions
+//! that it says it owns, and its *offer* lists the mirrors that it can run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +22,11 @@ use truemirror_wire::paths::{self, Reports};
 use super::offering::offer_of;
 use super::{Identity, StateTopicName, Wanted};
 
-/// The leader's memory of the generation that it leads.
+/// What the leader remembers about the generation that it leads.
 #[derive(Debug)]
 pub(super) struct Leading {
-    /// The fingerprint of the last work that the present assignment fits; 0 if it is unknown.
+    /// The fingerprint of the latest work for which the current assignment is still right. 0 if it
+    /// is unknown.
     pub(super) work_fingerprint: u64,
     /// The assignment that this process computed; `None` if an older process computed it. A static
     /// member that leads stays the leader after a restart, and the coordinator tells it to leave
@@ -37,12 +42,12 @@ struct Plan {
     state_topic: StateTopicName,
     /// The partitions of each member in this generation.
     given: Shares,
-    /// The partitions of each member when all moves have ended.
+    /// The partitions of each member once all moves are complete.
     target: Shares,
 }
 
 impl Leading {
-    /// A leader that did not compute the present assignment.
+    /// A leader that did not compute the current assignment.
     pub(super) fn inherited(work_fingerprint: u64) -> Self {
         Self {
             work_fingerprint,
@@ -59,8 +64,8 @@ impl Leading {
         work.iter().filter(unowned).count()
     }
 
-    /// True if `work` needs another assignment than the one that the group has or moves to. If not,
-    /// remembers the fingerprint of `work`.
+    /// True if `work` needs a different assignment from the one that the group has or is moving to.
+    /// Otherwise remembers the fingerprint of `work`.
     pub(super) fn wants_another(&mut self, work: &[Work], own_offer: Option<&Offer>) -> bool {
         let fingerprint = fingerprint(work);
         if fingerprint == self.work_fingerprint {
@@ -68,7 +73,7 @@ impl Leading {
         }
         let Some(plan) = &self.plan else { return true };
 
-        // The members as they will be when all moves have ended.
+        // The members as they will be once all moves are complete.
         let members_after_moves: Vec<Member> = plan
             .members
             .iter()
@@ -94,7 +99,7 @@ fn fingerprint(work: &[Work]) -> u64 {
     assign::fingerprint(work).max(1)
 }
 
-/// An offer with the name that its state topic has inside of this process.
+/// The offer with its state topic converted to the name that is used inside this process.
 fn with_inner_name(offer: Offer, names: &StateTopicName) -> Offer {
     Offer {
         state_topic: names.swapped(&offer.state_topic),
@@ -185,7 +190,7 @@ fn read_subscription(
 pub(super) struct LeaderInputs<'a> {
     pub(super) work: &'a Wanted,
     pub(super) own_offer: Option<&'a Offer>,
-    /// The generation before, if this member led that one too.
+    /// The previous generation, if this member led that one too.
     pub(super) before: Option<&'a Leading>,
     pub(super) state_topic: &'a StateTopicName,
 }
@@ -337,7 +342,7 @@ fn update_old_claims(
         };
 
         if member.generation < 0 {
-            // A new process owns nothing, and should get the partitions of the process before it.
+            // A new process owns nothing yet, and should get the partitions of its predecessor.
             restarted.insert(Arc::clone(&member.id), given.iter().cloned().collect());
         }
         // Otherwise the member has not joined this time, and the coordinator repeats its old
@@ -355,7 +360,7 @@ pub(super) struct MemberAssignment {
     pub(super) work_fingerprint: u64,
     /// True if another member waits for a partition that this member must release.
     pub(super) awaited: bool,
-    /// True if a partition of any member is on its way to another one.
+    /// True if any partition is moving from one member to another.
     pub(super) moving: bool,
     pub(super) members: Vec<Identity>,
     pub(super) offers: Offers,
@@ -394,7 +399,7 @@ mod tests {
 
     use super::*;
 
-    /// As [`super::lead`], where the state topic has a name of its own.
+    /// Like [`super::lead`], with a state topic that has a non-default name.
     fn lead(
         generation: i32,
         joined: &[JoinGroupResponseMember],
@@ -459,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_sees_the_state_topic_by_its_real_name() {
+    fn the_group_sees_the_state_topic_by_its_configured_name() {
         let tps = [(STATE_TOPIC, 3), ("t", 1)].map(|(t, p)| TopicPartition::new(t, p));
         let outside = named().to_group_names(&tps);
         let names: Vec<&str> = outside.iter().map(|one| &*one.topic).collect();
@@ -509,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_was_restarted_gets_its_work_back_also_while_others_join() {
+    fn a_restarted_process_gets_its_partitions_back_even_while_others_join() {
         let both = [joins("a", 1, &[0, 1]), joins("b", 1, &[2, 3])];
         let (first, _) = lead(2, &both, &work(4), None).unwrap();
         let both = [joins("a", 2, &[0, 1]), joins("b", -1, &[])];
@@ -548,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_of_a_generation_that_has_not_been_counts_less_than_any_other() {
+    fn a_claim_from_a_future_generation_loses_against_any_other_claim() {
         let both = [joins("a", 50, &[0, 1, 2]), joins("b", 2, &[0, 1])];
         let (_, out) = lead(3, &both, &work(3), None).unwrap();
         let shares = given(&out);
@@ -560,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_acts_on_new_work_only_if_it_changes_the_target() {
+    fn the_leader_rebalances_only_if_new_work_changes_the_target_assignment() {
         let (mut leading, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
         assert!(!leading.wants_another(&work(4).unwrap(), None));
         let mut elsewhere = work(4).unwrap().to_vec();
@@ -584,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_cannot_be_read_gets_work_all_the_same() {
+    fn a_member_with_an_undecodable_subscription_is_still_assigned_partitions() {
         let mut odd = joins("b", -1, &[]);
         odd.metadata = bytes::Bytes::from_static(&[0xff]);
         let (_, out) = lead(1, &[joins("a", -1, &[]), odd], &work(4), None).unwrap();

@@ -1,5 +1,6 @@
-//! The lease: how long a member may still decide. It needs the time of the last contact, and a
-//! clock that goes on while the machine sleeps. Must not make contact.
+//! The lease limits how long a truemirror process may act as the owner of its partitions after its
+//! last successful contact with the group coordinator. It expires before the coordinator can
+//! reassign them, even if the process was frozen or its machine was suspended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,15 +17,15 @@ pub fn boot_time() -> Duration {
 /// The member has had no contact, or its membership has ended.
 const CLOSED: u64 = 0;
 
-/// The right to decide. It lasts for two thirds of the session timeout, from the *sending* of the
-/// last request that the group's coordinator answered well. The coordinator ends a session one
-/// whole timeout after it *received* a request. So this member stops deciding before another one
-/// gets its partitions, with a third of the timeout to spare.
+/// The permission to make decisions as an owner. It lasts for two thirds of the session timeout,
+/// counted from the *sending* of the last request that the group coordinator accepted. The
+/// coordinator ends a session one whole timeout after it *received* a request. So this member stops
+/// deciding before another one gets its partitions, with a third of the timeout to spare.
 ///
 /// Cheap to clone and to check. Clones share the same lease.
 #[derive(Clone, Debug)]
 pub struct Lease {
-    /// When the last request with a good response was sent: boot time in nanoseconds.
+    /// When the last successful request was sent, as boot time in nanoseconds.
     contact: Arc<AtomicU64>,
     limit: Duration,
     clock: fn() -> Duration,
@@ -39,14 +40,14 @@ impl Lease {
         }
     }
 
-    /// True while this process may decide: fill, trim, stop, change states. Check it right before
-    /// each such act. A partition continues its own appends for a while without it: the sequence
-    /// numbers make that safe.
+    /// True while this process may make decisions: fill offsets, trim logs, stop mirroring or
+    /// change states. Check it right before each such action. Plain appends continue for a while
+    /// without the lease, because their sequence numbers make that safe.
     pub fn may_decide(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// How long the lease lasts without another answer; zero if it has ended.
+    /// How long the lease lasts without another response. Zero if it has expired.
     pub fn remaining(&self) -> Duration {
         let Some(contact) = self.last_contact() else {
             return Duration::ZERO;
@@ -55,8 +56,7 @@ impl Lease {
             .saturating_sub((self.clock)().saturating_sub(contact))
     }
 
-    /// When ([`boot_time`]) the last request with a good response was sent; `None` outside the
-    /// group.
+    /// When ([`boot_time`]) the last successful request was sent. `None` outside the group.
     pub fn last_contact(&self) -> Option<Duration> {
         match self.contact.load(Ordering::Acquire) {
             CLOSED => None,
@@ -69,14 +69,14 @@ impl Lease {
         self.limit
     }
 
-    /// Opens the lease after the coordinator has assigned partitions. `sent` is when the answered
-    /// request was sent.
+    /// Opens the lease after the coordinator has assigned partitions. `sent` is when that request
+    /// was sent.
     pub(super) fn open(&self, sent: Duration) {
         self.contact.fetch_max(nanos(sent), Ordering::AcqRel);
     }
 
-    /// Extends the lease after the coordinator has answered that it still knows us. Does not open a
-    /// closed lease.
+    /// Extends the lease after the coordinator has confirmed our membership. Does not open a closed
+    /// lease.
     pub(super) fn renew(&self, sent: Duration) {
         // Only the task of the member writes, so the lease cannot close between the check and the
         // update.
@@ -102,7 +102,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_right_ends_two_thirds_of_the_session_after_sending() {
+    fn the_lease_expires_two_thirds_of_the_session_timeout_after_the_last_request() {
         static NOW: AtomicU64 = AtomicU64::new(100);
         let lease = Lease {
             clock: || Duration::from_secs(NOW.load(Ordering::SeqCst)),
@@ -121,7 +121,7 @@ mod tests {
         NOW.store(105, Ordering::SeqCst);
         lease.renew(104 * SECOND);
         assert_eq!(handle.remaining(), 5 * SECOND);
-        // An older request whose answer was slow.
+        // An older request whose response was slow.
         lease.renew(101 * SECOND);
         assert_eq!(handle.last_contact(), Some(104 * SECOND));
         lease.close();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn boot_time_runs_forward() {
+    fn boot_time_is_monotonic() {
         let before = boot_time();
         assert!(before > Duration::ZERO);
         assert!(boot_time() >= before);

@@ -1,7 +1,8 @@
-//! One member of the group that shares the partitions among the sidecars of a destination. It
-//! speaks Kafka's classic group protocol with static membership (KIP-345) and cooperative moves
-//! (KIP-429). The coordinator of the group detects dead members, keeps the list of members and
-//! grants the lease. Must not depend on the work on a partition, nor do that work.
+//! The truemirror processes (*sidecars*) of a destination share their partitions through a Kafka
+//! group, and this module is one member of it. It uses the classic group protocol with static
+//! membership (KIP-345) and cooperative rebalancing (KIP-429). The group coordinator detects dead
+//! members. Each successful heartbeat renews a *lease*, the time for which the member may act as
+//! the owner of its partitions. The *work* is the list of partitions that need an owner.
 //!
 //! ```text
 //! find the coordinator -> JoinGroup (identity, claims) -> SyncGroup (assignment) -> heartbeats
@@ -10,20 +11,19 @@
 //!                                 new configuration ------------------------------------+
 //! ```
 //!
-//! - **Joining takes nothing away.** A member works on while it joins. Its heartbeats use a
-//!   connection of their own, because a rebalance may last as long as the session of a member that
-//!   died.
+//! - **Joining revokes nothing.** A member keeps working while it joins. Its heartbeats use their
+//!   own connection, because a rebalance may last as long as the session of a dead member.
 //! - **A move takes two generations.** In the first, the owner loses the partition and no member
-//!   gets it. When the owner has released it and joined again, the new owner gets it.
-//! - **A restart keeps its place.** A process that joins with the id of another one takes over its
-//!   place and its partitions without a rebalance. So an ordinary stop sends no LeaveGroup. If the
-//!   other process still lives, it is fenced (FENCED_INSTANCE_ID), but it learns this only from its
-//!   next heartbeat, at most a third of the session later. Two living processes with one id are an
-//!   operator's mistake: the second one does not join while the first one answers at its listener.
+//!   gets it. When the owner has released it and rejoined, the new owner gets it.
+//! - **A restart keeps the membership.** A process that joins with the ID of another one takes over
+//!   its partitions without a rebalance. So an ordinary shutdown sends no LeaveGroup. If the other
+//!   process is still alive, it is fenced (FENCED_INSTANCE_ID), but it learns this only from its
+//!   next heartbeat, at most a third of the session later. Two live processes with the same ID are
+//!   an operator's mistake: the second does not join while the first responds on its listener.
 //! - **Assignments follow partition leaders.** One member leads the group and computes the
-//!   assignment ([`truemirror_domain::assign`]). It joins again when partitions or their leaders
-//!   have changed so that another assignment is better. After a restart it is still the leader, and
-//!   the coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment
+//!   assignment ([`truemirror_domain::assign`]). It rejoins when partitions or their leaders have
+//!   changed so that another assignment is better. After a restart it is still the leader, and the
+//!   coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment
 //!   contains a fingerprint of the work, which shows whether anything has changed since. Brokers
 //!   before 3.2 do not tell a restarted member that it leads. It then joins a second time, and the
 //!   broker asks all members to join.
@@ -65,12 +65,12 @@ pub use self::options::{GroupError, GroupOptions, StateTopicName, Wanted};
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
 
-/// The most tries to leave the group. After that the coordinator removes the member when its
-/// session expires.
+/// The maximum number of attempts to leave the group. After that, the coordinator removes the
+/// member when its session expires.
 const LEAVE_TRIES: u32 = 3;
 
-/// From this version of JoinGroup on (Kafka 3.2), the coordinator tells a restarted leader that it
-/// leads. In older versions the answer names the process before the restart.
+/// Since this version of JoinGroup (Kafka 3.2), the coordinator tells a restarted leader that it
+/// leads. In older versions, the response names the process from before the restart.
 const NAMES_LEADER: i16 = 9;
 
 /// One member of the group, as a future: see [`GroupMember::run`]. Dropping it ends the lease.
@@ -90,8 +90,8 @@ pub struct GroupMember {
     /// The generation of the last assignment; -1 before the first.
     generation: i32,
     continuity: Continuity,
-    /// True if other members wait until we join again, mostly because they get partitions that we
-    /// release.
+    /// True if other members are waiting for us to rejoin, usually because they get partitions that
+    /// we release.
     awaited: bool,
     /// When revoked partitions count as released, even if their work has not ended.
     give_up_by: Option<Instant>,
@@ -104,11 +104,11 @@ pub struct GroupMember {
     /// When the leader next checks whether the assignment still fits the work.
     work_check_due: Option<Instant>,
     work_checked: Instant,
-    /// The shortest time between two checks at changes of the work.
+    /// The minimum interval between two checks that changes of the work trigger.
     work_check_spacing: Duration,
-    /// The number of failed requests in a row.
+    /// The number of consecutive failed requests.
     failures: u32,
-    /// True if the log has a warning about these failures.
+    /// True if a warning about these failures has been logged.
     warned: bool,
 }
 
@@ -163,9 +163,9 @@ impl GroupMember {
         (member, handle)
     }
 
-    /// Takes part in the group until `stop`. Then it keeps its place for the next process with this
-    /// id, or leaves the group: see [`GroupHandle::leave_on_stop`]. The lease has ended when this
-    /// returns.
+    /// Takes part in the group until `stop`. Then it either keeps its static membership for the
+    /// next process with this ID, or leaves the group: see [`GroupHandle::leave_on_stop`]. The
+    /// lease has ended when this returns.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -340,7 +340,7 @@ impl GroupMember {
         }
     }
 
-    /// Puts an assignment in force, and publishes it.
+    /// Applies an assignment, and publishes it.
     fn put_in_force(&mut self, generation: i32, assignment: MemberAssignment) {
         let leads = self.leading.is_some();
         let own_identity = &self.options.identity;
@@ -348,8 +348,8 @@ impl GroupMember {
             .members
             .iter()
             .find(|member| member.sidecar_id == own_identity.sidecar_id);
-        // The group may know our place with old data, such as the address before a restart. Then we
-        // join again to tell the others.
+        // The group may have outdated data about us, such as the address from before a restart. In
+        // that case we rejoin to tell the others.
         let is_outdated =
             self.generation < 0 && known_as.is_some_and(|known| known != own_identity);
         let needs_leaders = assignment
@@ -526,7 +526,7 @@ impl GroupMember {
     }
 }
 
-/// Waits until `at`; for ever if it is `None`.
+/// Waits until `at`, or forever if it is `None`.
 async fn until(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,

@@ -1,5 +1,7 @@
-//! Tells the group which mirrors this member has, and reads the offers of the other members. Must
-//! not decide who gets a partition: `domain::assign::offers` does.
+//! Exchanges *offers* within the group of truemirror processes. Processes in one group can have
+//! different configurations, so each member's JoinGroup metadata includes an offer: the mirrors
+//! that it can run, their topics, and a report on its network connectivity. The group leader
+//! assigns partitions from these offers with `domain::assign::offers`.
 
 use std::sync::Arc;
 
@@ -19,7 +21,8 @@ use super::GroupMember;
 pub(super) struct Offering {
     /// The offers of the last generation, without topics.
     group: Offers,
-    /// True if a member of the last generation runs beside a broker.
+    /// True if a member of the last generation runs alongside a broker, so that partition leaders
+    /// matter.
     needs_leaders: bool,
     /// The offer in our last JoinGroup.
     sent: Option<Offer>,
@@ -92,8 +95,8 @@ impl GroupMember {
         Some(offer.sent(id, &known.group, known.needs_leaders))
     }
 
-    /// A restarted process goes on with the report that the group has of it, so its work stays
-    /// where it is.
+    /// A restarted process adopts the connectivity report that the group has from its predecessor,
+    /// so that its partitions do not move.
     fn resume_report(&self, group: &Offers) {
         let has_had_assignment = self.generation >= 0;
         if has_had_assignment {
@@ -126,12 +129,12 @@ impl GroupMember {
         }
     }
 
-    /// True if the leader of the group needs another offer than the last one.
+    /// True if the offer has changed since it was last sent to the group leader.
     pub(super) fn has_new_offer(&self) -> bool {
         self.offer_to_send() != self.offering.sent
     }
 
-    /// Takes the offers of a new generation.
+    /// Stores the offers of a new generation.
     pub(super) fn take_offers(&mut self, group: Offers, needs_leaders: bool) {
         let clash = |group| self.mailbox.offer()?.clash(group);
         let known_clash = clash(&self.offering.group);

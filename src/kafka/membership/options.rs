@@ -1,4 +1,5 @@
-//! The options of a group member, and the errors that end it. Must not hold state of the member.
+//! The options for joining the Kafka group in which the truemirror processes (*sidecars*) of a
+//! destination share their partitions, and the fatal errors of a member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,14 +34,14 @@ pub struct GroupOptions {
     pub session_timeout: Duration,
     /// The time to release revoked partitions. After it they count as released.
     pub give_up_timeout: Duration,
-    /// The pauses after failed tries.
+    /// The backoff after failed attempts.
     pub backoff: Backoff,
     /// How connections to the listeners of other members are secured.
     pub peers: Secured,
 }
 
 impl GroupOptions {
-    /// The usual times: a session of 10 s, and 5 s to release partitions.
+    /// The defaults: a session timeout of 10 s, and 5 s to release partitions.
     pub fn new(group_id: &str, identity: Identity) -> Self {
         Self {
             group_id: group_id.into(),
@@ -54,14 +55,14 @@ impl GroupOptions {
     }
 }
 
-/// The configured name of the state topic (`state.topic`). Messages to the group contain this name,
-/// because Kafka's tools ask brokers about every topic that a group has. Inside of a process the
-/// topic is called [`STATE_TOPIC`].
+/// The configured name of the state topic (`state.topic`). Messages to the group use this name,
+/// because Kafka's tools query the brokers about every topic that a group has. Inside a process,
+/// the topic is always called [`STATE_TOPIC`].
 #[derive(Clone, Debug)]
 pub struct StateTopicName(pub Arc<str>);
 
 impl StateTopicName {
-    /// Converts a name in either direction. Both names change places, because another member's
+    /// Converts a name in either direction. The two names are swapped, because another member's
     /// state topic may have the default name.
     pub(super) fn swapped(&self, topic: &Arc<str>) -> Arc<str> {
         match &**topic {
@@ -93,7 +94,7 @@ impl StateTopicName {
     }
 }
 
-/// Why a member ends. After any other error it retries without end.
+/// Why a member terminates. After any other error it retries indefinitely.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
@@ -110,7 +111,7 @@ pub enum GroupError {
         /// Its listener.
         address: Address,
     },
-    /// Another process has joined with our id and taken our place.
+    /// Another process has joined with our ID and replaced us.
     #[error(
         "another process with group.member_id {sidecar_id:?} joined group {group_id:?} and took \
          over the partitions of this process; stop one of the two processes, or give one of them a \
@@ -122,7 +123,7 @@ pub enum GroupError {
         /// The id that both use.
         sidecar_id: Arc<str>,
     },
-    /// The coordinator refuses the request, and would refuse it again.
+    /// The coordinator rejected the request with a non-retriable error.
     #[error("the coordinator of group {group_id:?} rejected {api}: {code}{}", hint(*.code))]
     Refused {
         /// The group.

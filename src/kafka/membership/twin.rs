@@ -1,5 +1,7 @@
-//! Looks for another running process with our id before we join. Must not join: the coordinator
-//! gives the place to the process that joins last, even if the other one still works.
+//! Before this process joins the group, checks whether another running process (a *twin*) already
+//! uses the same member ID. With static membership, the coordinator would fence the running process
+//! in favour of the one that joins last. So this looks up the address that the group has for our
+//! ID, and calls it.
 
 use std::time::Duration;
 
@@ -14,13 +16,13 @@ use crate::cluster::Lane;
 use crate::network::connect::Address;
 use crate::network::peer;
 
-/// The time limit for the response of the other process. After it, the other process loses its
-/// place.
+/// The timeout for the other process's response. After it, this process joins and replaces the
+/// other one.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl GroupMember {
-    /// The address at which another process with our id answers. `None` if there is none, or if the
-    /// group or that process does not answer.
+    /// The address at which another process with our ID responds. `None` if there is none, or if
+    /// the group or that process does not respond.
     pub(super) async fn find_twin(&mut self) -> Option<Address> {
         let connection = self.calls.connection(Lane::Control).await.ok()?;
         let group = text(&self.options.group_id);
@@ -50,7 +52,7 @@ impl GroupMember {
         let response = listener.call(&request, TIMEOUT).await;
         listener.close();
 
-        // Another process may have the port now. Version 0.1 does not name its group.
+        // A different process may have the port by now. Version 0.1 does not report its group.
         let response = response.ok()?;
         let is_twin = response.answering.as_ref() == Some(&own_identity.sidecar_id)
             && response

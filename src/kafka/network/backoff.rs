@@ -1,4 +1,5 @@
-//! Computes the pause before a retry. Must not wait, nor draw random numbers.
+//! Computes exponential backoff with jitter for retries. The caller supplies the random number and
+//! does the waiting.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The pause after `failures` failures in a row. `random` is a number from 0 to 1.
+    /// The pause after `failures` consecutive failures. `random` is a number from 0 to 1.
     pub fn pause(&self, failures: u32, random: f64) -> Duration {
         let Some(doublings) = failures.checked_sub(1) else {
             return Duration::ZERO;
@@ -40,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_cap_and_lose_at_most_half() {
+    fn pauses_double_up_to_the_cap_and_jitter_shortens_them_by_at_most_half() {
         let backoff = Backoff::default();
         for (failures, full_millis) in [
             (0, 0),

@@ -1,5 +1,6 @@
-//! Makes a byte stream to a host. Resolves the name anew at every attempt, and tries every address.
-//! Must not know the Kafka protocol, keep connections or decide when to retry.
+//! Opens a TCP connection to a host. It resolves the name again on every attempt, and tries every
+//! address. The `Connect` trait lets TLS and tests supply other kinds of streams. The Kafka
+//! protocol, pooling and retries are handled by the layers above.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,21 +20,21 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for T {}
 
-/// A stream whose kind only its connector knows.
+/// A stream whose concrete type only its connector knows.
 pub type BoxStream = Box<dyn ByteStream>;
 
 /// The handling of unsent bytes when a stream is closed, or its process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Closing {
-    /// The system goes on sending them, for minutes if necessary.
+    /// The system keeps sending them, for minutes if necessary.
     Graceful,
     /// The system drops them.
     Reset,
 }
 
-/// Makes streams to addresses. TLS and tests have connectors of their own.
+/// Opens streams to addresses. TLS and tests have their own connectors.
 pub trait Connect: Send + Sync + 'static {
-    /// Makes a new stream to `address`, within time limits of its own.
+    /// Opens a new stream to `address`, applying the connector's own timeouts.
     fn connect<'a>(
         &'a self,
         address: &'a Address,
@@ -54,7 +55,7 @@ pub trait Connect: Send + Sync + 'static {
 pub type Resolve =
     Arc<dyn Fn(Arc<str>, u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
 
-/// Makes plain TCP connections.
+/// Opens plain TCP connections.
 #[derive(Clone)]
 pub struct TcpConnector {
     /// The time limit for each address of a name, and for the resolver.
@@ -105,7 +106,7 @@ impl TcpConnector {
         }
 
         let stream = socket.connect(to).await?;
-        // A request is one write of whole frames, so a delay to collect more data gains nothing.
+        // Requests are written as whole frames, so Nagle's algorithm gains nothing.
         stream.set_nodelay(true)?;
         Ok(stream)
     }

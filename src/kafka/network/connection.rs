@@ -1,11 +1,11 @@
-//! One connection to one broker. Requests go out in the order of the calls, and answers come back
-//! in that order. Every request has a deadline. A broken connection is poisoned with the reason and
-//! never used again, because the broker may or may not have executed the requests on it. Must not
-//! reconnect, retry or interpret the requests.
+//! One pipelined connection to one broker. Requests are sent in the order of the calls, and
+//! responses arrive in the same order. Every request has a deadline. A broken connection is
+//! *poisoned*: it records the reason and is never used again, because the broker may or may not
+//! have executed its pending requests. Reconnecting and retrying are up to the caller.
 //!
-//! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame
-//! into a bounded queue and waits for the response. If the caller gives up, the frame is still sent
-//! whole, and its response is dropped.
+//! Each connection has one task that reads, writes and watches the deadlines. A call puts a whole
+//! frame into a bounded queue and waits for the response. If the caller gives up, the frame is
+//! still sent completely, and its response is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -37,14 +37,14 @@ use crate::network::view::{ResponseChange, View};
 /// The settings of a connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
-    /// Our name in the logs and quotas of the brokers.
+    /// Our client ID, as it appears in broker logs and quotas.
     pub client_id: Arc<str>,
     /// The largest response frame that is accepted, in bytes.
     pub max_frame_bytes: usize,
-    /// The most memory that is reserved for a response before its bytes arrive, unless the caller
-    /// names another size.
+    /// The maximum memory to reserve for a response before its bytes arrive, unless the caller
+    /// specifies another size.
     pub expected_bytes: usize,
-    /// The most requests that may wait for responses at the same time. One more is refused with
+    /// The maximum number of requests in flight. Further requests fail with
     /// [`RequestError::QueueFull`].
     pub max_in_flight: usize,
 }
@@ -57,21 +57,21 @@ impl Default for ConnectionOptions {
             // one batch.
             max_frame_bytes: 256 * 1024 * 1024,
             expected_bytes: 1024 * 1024,
-            // A lane for Produce sends few requests, each for some hundred partitions. The queue is
-            // for bursts of small requests.
+            // A Produce connection sends few requests, each for a few hundred partitions. The queue
+            // is for bursts of small requests.
             max_in_flight: 256,
         }
     }
 }
 
-/// Room in the queue for the requests of a login, which never has so many at the same time.
+/// Extra room in the queue for authentication requests, of which there are never this many at once.
 const LOGIN_FRAMES: usize = 4;
 
-/// The largest response to a request of a login. The other side may not be a broker. The longest of
-/// these responses, the one to ApiVersions, has a few kilobytes.
+/// The size limit for responses during authentication, when the peer may not even be a broker. The
+/// longest of these responses, the one to ApiVersions, has a few kilobytes.
 const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 
-/// The response to a queued request, as a future. Dropping it does not take the request back.
+/// The response to a queued request, as a future. Dropping it does not cancel the request.
 #[must_use = "the answer says whether the request succeeded"]
 pub struct Pending<R: Request> {
     change: Option<ResponseChange>,
@@ -149,7 +149,7 @@ impl Connection {
     /// requests. `peer` is the name for the log. The task of the connection belongs to `tasks`.
     ///
     /// # Errors
-    /// The error of the first request, ApiVersions. Each of its two possible tries has the time
+    /// The error of the first request, ApiVersions. Each of its two possible attempts has the time
     /// limit `timeout`.
     pub async fn establish<S>(
         stream: S,
@@ -161,8 +161,8 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        // The queue has room for every request that may wait for a response, and for those of a
-        // login. So it is never full before that limit is reached.
+        // The queue has room for all requests in flight plus those for authentication, so it is
+        // never full before `max_in_flight` is reached.
         let (frames, queue) = mpsc::channel(options.max_in_flight.saturating_add(LOGIN_FRAMES));
         let link = Arc::<Link>::default();
         let peer: Arc<str> = peer.into();
@@ -254,9 +254,9 @@ impl Connection {
             LAST_FOR_CONSUMERS
         };
 
-        // `max_bytes` counts only the records, and a backlog uses all of it. If the fields around
-        // them did not fit, the whole frame would be copied for its last bytes. No more than the
-        // announced length is reserved.
+        // `max_bytes` counts only the records, and a lagging partition uses all of it. If the
+        // surrounding fields did not fit, the whole frame would be copied for its last bytes. No
+        // more than the announced length is ever reserved.
         let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
         let expected_bytes = record_bytes.saturating_mul(2);
         self.enqueue_in(
@@ -295,7 +295,8 @@ impl Connection {
         }
     }
 
-    /// Sends a request of a login and waits for its response. [`Self::defer_requests`] does not apply.
+    /// Sends an authentication request and waits for its response. [`Self::defer_requests`] does
+    /// not apply.
     pub(crate) async fn call_for_login<R: Request>(
         &self,
         request: &R,
@@ -313,8 +314,8 @@ impl Connection {
         .await
     }
 
-    /// Holds back all requests except those of a login, until the returned guard is dropped. Then
-    /// they are sent.
+    /// Holds back all requests except those for authentication, and sends them when the returned
+    /// guard is dropped.
     #[doc(hidden)]
     pub fn defer_requests(&self) -> DeferGuard {
         let mut state = self.handle.link.state();
@@ -373,8 +374,8 @@ impl Connection {
     /// Queues `request` and waits for its response.
     ///
     /// # Errors
-    /// See [`RequestError`]; [`RequestError::outcome_unknown`] tells whether the broker may have
-    /// done the request.
+    /// See [`RequestError`]. [`RequestError::outcome_unknown`] tells whether the broker may have
+    /// executed the request.
     pub async fn call<R: Request>(
         &self,
         request: &R,
@@ -404,8 +405,8 @@ impl Connection {
         self.handle.link.state().waiters.len()
     }
 
-    /// How long the oldest request has waited for its response, without the pauses that the broker
-    /// has asked for.
+    /// How long the oldest request has waited for its response, not counting the time for which the
+    /// broker has throttled the connection.
     pub(crate) fn waited(&self) -> Duration {
         let state = self.handle.link.state();
         let oldest = state.waiters.front();
@@ -415,26 +416,26 @@ impl Connection {
         })
     }
 
-    /// The end of the pause that the broker asked for, if there is one now.
+    /// When the current throttling ends, if the broker is throttling this connection.
     pub fn throttled_until(&self) -> Option<Instant> {
         let until = self.handle.link.state().throttled_until;
         until.filter(|until| *until > Instant::now())
     }
 
-    /// From now on `notify` gets a notification whenever the broker asks for a pause.
+    /// From now on, `notify` is notified whenever the broker throttles this connection.
     pub(crate) fn notify_of_pauses(&self, notify: &Arc<Notify>) {
         self.handle.link.state().on_throttle = Some(Arc::clone(notify));
     }
 
-    /// The number and the sum of the pauses that the broker has asked for on this connection.
+    /// How often and for how long the broker has throttled this connection.
     pub fn throttling(&self) -> Throttling {
         self.handle.link.state().throttling
     }
 
-    /// Sends a request that needs no right and no work of the broker.
+    /// Sends a request that needs no permission and is cheap for the broker.
     ///
     /// # Errors
-    /// If the broker does not answer.
+    /// If the broker does not respond.
     pub async fn ping(&self, timeout: Duration) -> Result<(), RequestError> {
         self.call(&versions_request(), timeout).await.map(drop)
     }
@@ -500,7 +501,7 @@ impl Drop for DeferGuard {
     }
 }
 
-/// Whether a request waits while a login is renewed, or belongs to that login.
+/// Whether a request has to wait during re-authentication, or is part of the authentication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Usual,
@@ -551,7 +552,7 @@ impl Handle {
         let deferred = state.deferred.as_ref().map_or(0, VecDeque::len);
         let in_flight = state.waiters.len().saturating_add(deferred);
         let full = RequestError::QueueFull { api, in_flight };
-        // A login finds room even if other requests have filled the queue.
+        // Authentication requests are accepted even if other requests have filled the queue.
         if in_flight >= self.options.max_in_flight && purpose == Purpose::Usual {
             return Err(full);
         }
@@ -571,7 +572,7 @@ impl Handle {
             expected_bytes,
             max_frame_bytes: match purpose {
                 Purpose::Usual => self.options.max_frame_bytes,
-                // The responses of a login are short, and the other side may not be a broker.
+                // Responses during authentication are short, and the peer may not be a broker.
                 Purpose::Login => self.options.max_frame_bytes.min(LOGIN_FRAME_BYTES),
             },
             complete,
@@ -608,9 +609,9 @@ fn versions_request() -> ApiVersionsRequest {
     }
 }
 
-/// Requests the broker's versions. A broker that does not support our version of ApiVersions
-/// answers in version 0 with UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the
-/// request is sent again in a version that the broker supports.
+/// Requests the broker's API versions. A broker that does not support our version of ApiVersions
+/// responds in version 0 with UNSUPPORTED_VERSION (35), usually with its range (KIP-511). The
+/// request is then repeated in a version that the broker supports.
 async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, RequestError> {
     let request = versions_request();
     let min = *ApiVersionsRequest::VERSIONS.start();
@@ -651,7 +652,7 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
             asked = version,
             named, "broker does not know our version of ApiVersions"
         );
-        // The version falls with every try, so the loop ends.
+        // The version decreases with every attempt, so the loop ends.
         version = named;
     }
 }

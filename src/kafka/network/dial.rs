@@ -1,5 +1,6 @@
-//! Makes a connection that is ready for requests: a stream, TLS over it, the broker's versions and
-//! the login. Must not keep connections or decide when to retry.
+//! Sets up a connection that is ready for requests: TCP, then TLS, then ApiVersions, then SASL
+//! authentication. `Secured` holds the TLS and SASL settings for this. Pooling and retries are up
+//! to the caller.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,12 +24,12 @@ use crate::network::read_ahead::ReadAhead;
 use crate::network::sign_of_life::SignOfLife;
 use crate::network::view::View;
 
-/// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees
-/// them when they are written.
+/// The maximum number of bytes that rustls encrypts for one write to the socket. Its default is 64
+/// KiB. It frees them once they are written.
 const TLS_WRITE_BYTES: usize = 256 * 1024;
 
-/// How connections are secured: with TLS or not, with a login or not. Cheap to clone. Clones share
-/// the certificate files and the pauses after refused logins.
+/// How connections are secured: optionally with TLS, and optionally with SASL. Cheap to clone.
+/// Clones share the certificate files and the backoff after failed authentication.
 #[derive(Clone, Debug, Default)]
 pub struct Secured {
     tls: Option<TlsClient>,
@@ -38,16 +39,17 @@ pub struct Secured {
     has_iam: bool,
     /// The view belongs to a cluster, but the released `ClusterOptions` cannot get another field.
     pub(crate) view: Arc<View>,
-    /// It is here for the same reason. `None` if the configuration has no words for the cluster.
+    /// Here for the same reason. `None` if the configuration provides no name or file to mention in
+    /// errors.
     pub(crate) label: Option<Arc<Label>>,
-    /// The cluster has answered one of the handles that share these settings.
+    /// True once the cluster has responded to one of the handles that share these settings.
     pub(crate) had_contact: Arc<AtomicBool>,
 }
 
 impl Secured {
-    /// Takes the settings of the configuration. `whose` names the connections in the log. `on_read`
-    /// receives the facts of our own certificate. `limit` is the time limit of a request for a
-    /// token. Reads no file before the first connection.
+    /// Takes the settings from the configuration. `whose` names the connections in the log.
+    /// `on_read` receives the details of our own certificate. `limit` is the timeout for a token
+    /// request. No file is read before the first connection.
     pub fn new(
         security: &impl ToSecurity,
         whose: &str,
@@ -74,13 +76,13 @@ impl Secured {
         }
     }
 
-    /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the
+    /// Like `new`, for a command. A command has no metrics, so nothing receives the details of the
     /// certificate.
     pub fn for_command(security: &impl ToSecurity, whose: &str, limit: Duration) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
     }
 
-    /// The same for the source of one mirror.
+    /// Applies a mirror's topic prefix, for connections to its source.
     #[doc(hidden)]
     pub fn with_prefix(self, prefix: &TopicPrefix) -> Self {
         Self {
@@ -89,7 +91,7 @@ impl Secured {
         }
     }
 
-    /// The same, and errors of the cluster have its name and the files of `security`.
+    /// Makes the cluster's errors mention its name and the files of `security`.
     #[doc(hidden)]
     pub fn with_label(self, name: Option<&str>, security: &Security) -> Self {
         let label = Label::new(name, security);
@@ -99,13 +101,13 @@ impl Secured {
         }
     }
 
-    /// True if connections have neither TLS nor a login.
+    /// True if connections use neither TLS nor SASL.
     pub(crate) const fn is_plaintext(&self) -> bool {
         self.tls.is_none() && self.login.is_none()
     }
 
-    /// True if the login is that of Amazon MSK with IAM. A policy grants its rights, and ACLs have
-    /// no effect.
+    /// True for Amazon MSK with IAM authentication. Permissions then come from an IAM policy, and
+    /// ACLs have no effect.
     #[doc(hidden)]
     pub const fn has_iam(&self) -> bool {
         self.has_iam
@@ -120,7 +122,7 @@ impl Secured {
             return Some(configured.to_owned());
         }
 
-        // A login decides the principal, also if we have a certificate.
+        // SASL determines the principal, even if we also have a certificate.
         if self.login.is_some() {
             return None;
         }
@@ -128,17 +130,17 @@ impl Secured {
         Some(format!("User:{}", tls.subject()?))
     }
 
-    /// True if connections have no login.
+    /// True if connections do not use SASL.
     pub(crate) const fn has_no_login(&self) -> bool {
         self.login.is_none()
     }
 
-    /// The last login that was held up, unless another one has succeeded since.
+    /// The last authentication attempt that failed or is stuck, unless a later one has succeeded.
     pub(crate) fn held_up_login(&self) -> Option<HeldUpLogin> {
         self.login.as_ref()?.held_up.last()
     }
 
-    /// The value in which the logins note that a broker lives; `None` without a login.
+    /// Where authentication attempts record that a broker is alive. `None` without SASL.
     pub(crate) fn sign_of_life(&self) -> Option<SignOfLife> {
         Some(self.login.as_ref()?.held_up.sign_of_life.clone())
     }
@@ -154,8 +156,8 @@ impl Secured {
         }
     }
 
-    /// Makes a connection over `stream` and logs in. The tasks of the connection belong to `tasks`.
-    /// Each request has the time limit `limit`.
+    /// Sets up a connection over `stream` and authenticates. The tasks of the connection belong to
+    /// `tasks`. Each request has the time limit `limit`.
     pub(crate) async fn establish(
         &self,
         stream: impl ByteStream,
@@ -182,7 +184,7 @@ impl Secured {
         Ok(connection.with_view(&self.view))
     }
 
-    /// A TLS error can show only at the first request. It is then reported in place of the lost
+    /// A TLS error may only surface at the first request. It is then reported instead of the lost
     /// connection.
     fn setup_error(&self, address: &Address, source: RequestError) -> ConnectError {
         if let Some(LostReason::Io(error)) = source.lost_reason()
@@ -218,7 +220,7 @@ impl Secured {
     }
 }
 
-/// Makes TLS streams over TCP. The handshake has the same time limit as a TCP connection.
+/// Opens TLS streams over TCP. The handshake has the same time limit as the TCP connection.
 #[derive(Debug)]
 struct TlsOver {
     tcp: TcpConnector,

@@ -1,6 +1,9 @@
-//! The task of one connection. It reads, writes and watches deadlines. It shares a list of the
-//! waiting requests with the handles. Must not know messages: each waiting request has its own
-//! decoder.
+//! The background task of one broker connection. It writes request frames, matches responses to
+//! requests by correlation ID, enforces deadlines and honours the broker's throttle time. It shares
+//! the list of pending requests with the `Connection` handles through a `Link`. It does not decode
+//! messages: each pending request brings its own decoder.
+//!
+//! A *poisoned* connection has failed, keeps the reason, and is never used again.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,38 +26,38 @@ use truemirror_wire::frame::{
 
 use crate::network::errors::{LostReason, RequestError};
 
-/// The longest pause that one response can impose. After a response far above a quota on bytes, a
-/// broker asks for minutes, and reads nothing from the connection until they are over. More than an
-/// hour is a fault.
+/// The longest throttle time that one response can impose. After a response that far exceeds a byte
+/// quota, a broker throttles for minutes, and reads nothing from the connection meanwhile. More
+/// than an hour is a bug.
 const MAX_THROTTLE: Duration = Duration::from_secs(3600);
 
-/// The most bytes of frames that are joined into one write.
+/// The maximum number of bytes of frames that are combined into one write.
 const JOINED_WRITE_BYTES: usize = 256 * 1024;
 
-/// The most segments of one write. A batch has two. tokio's `write_all_buf` takes 64, which makes
-/// small writes of a request with the small batches of many partitions.
+/// The maximum number of segments in one write. A batch has two. tokio's `write_all_buf` takes only
+/// 64, which splits a request with small batches for many partitions into small writes.
 const WRITE_SEGMENTS: usize = 512;
 
 /// The free space in the buffer when a read begins.
 const READ_BYTES: usize = 16 * 1024;
 
-/// The pauses that brokers asked for with their throttle times.
+/// Statistics about the throttle times in a broker's responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Throttling {
-    /// The number of responses that asked for a pause.
+    /// The number of responses with a throttle time.
     pub count: u64,
-    /// The sum of the pauses.
+    /// The sum of the throttle times.
     pub total: Duration,
 }
 
-/// Passes a response or an error to the caller, after the pause in the response is in force.
+/// Passes a response or an error to the caller, after applying the response's throttle time.
 pub(super) type Complete = Box<dyn FnOnce(&Link, Result<Bytes, RequestError>) + Send>;
 
 /// A request that waits for its response.
 pub(super) struct Waiter {
     pub(super) correlation_id: i32,
     pub(super) api: &'static str,
-    /// The time limit that the caller gave. The deadline is later if the broker asks for pauses.
+    /// The time limit that the caller gave. Throttling moves the deadline later.
     pub(super) time_limit: Duration,
     pub(super) deadline: Instant,
     pub(super) expected_bytes: usize,
@@ -63,7 +66,7 @@ pub(super) struct Waiter {
     pub(super) complete: Complete,
 }
 
-/// A request that waits until the login is renewed.
+/// A request that is held back until re-authentication has finished.
 pub(super) struct DeferredRequest {
     pub(super) frame: SegmentedFrame,
     pub(super) waiter: Waiter,
@@ -74,12 +77,13 @@ pub(super) struct LinkState {
     /// Why the connection is poisoned; `None` while it is usable.
     pub(super) lost: Option<Arc<LostReason>>,
     pub(super) waiters: VecDeque<Waiter>,
-    /// The requests that wait while a login is renewed: nothing else may be sent then (KIP-368).
+    /// The requests that are held back during re-authentication, when nothing else may be sent
+    /// (KIP-368).
     pub(super) deferred: Option<VecDeque<DeferredRequest>>,
     pub(super) next_correlation_id: i32,
     pub(super) throttled_until: Option<Instant>,
     pub(super) throttling: Throttling,
-    /// Gets a notification for each pause.
+    /// Notified whenever the broker throttles the connection.
     pub(super) on_throttle: Option<Arc<Notify>>,
 }
 
@@ -141,7 +145,7 @@ impl Link {
         }
     }
 
-    /// The next deadline, if a request waits. An error if the time of a request is over.
+    /// The next deadline, if a request is pending. An error if a request has timed out.
     fn next_deadline(&self) -> Result<Option<Instant>, LostReason> {
         let now = Instant::now();
         let state = self.state();
@@ -155,7 +159,7 @@ impl Link {
         }
     }
 
-    /// Puts the pause of a broker in force. Later requests wait for its end. Waiting requests get
+    /// Applies a broker's throttle time. Later requests wait until it ends. Pending requests get
     /// more time, because a broker reads nothing from a connection that it throttles (KIP-219).
     pub(super) fn throttle(&self, throttle_time_ms: i32) {
         let Ok(millis @ 1..) = u64::try_from(throttle_time_ms) else {
@@ -179,7 +183,7 @@ impl Link {
         }
     }
 
-    /// Waits until the pause is over.
+    /// Waits until the throttling has ended.
     async fn unthrottled(&self) {
         loop {
             let until = self.state().throttled_until;
@@ -191,8 +195,7 @@ impl Link {
     }
 }
 
-/// Poisons the connection when the task ends, also when the task is dropped. So no caller waits for
-/// ever.
+/// Poisons the connection when the task ends or is dropped, so that no caller waits forever.
 pub(super) struct PoisonAtEnd(Arc<Link>);
 
 impl Drop for PoisonAtEnd {
@@ -214,8 +217,8 @@ pub(super) async fn run<S>(
     // Only this task uses the two halves.
     let (read, write) = tokio::io::split(stream);
 
-    // The queue stays open until the reason is stored. A caller would take a closed queue for a
-    // full queue.
+    // The queue stays open until the reason is stored. Otherwise a caller would mistake the closed
+    // queue for a full one.
     let reason = tokio::select! {
         Err(reason) = read_responses(read, &link) => reason,
         reason = write_frames(write, &mut queue, &link) => reason,
@@ -388,7 +391,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_frame_with_more_segments_than_a_write_arrives_whole() {
+    async fn a_frame_with_more_segments_than_fit_into_one_write_arrives_intact() {
         let partition = |index: i32| PartitionProduceData {
             index,
             records: RecordSlices(vec![Bytes::from(index.to_be_bytes().repeat(100))]),

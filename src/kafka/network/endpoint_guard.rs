@@ -1,5 +1,6 @@
-//! Keeps the tests of every crate away from real token endpoints, cloud addresses and credentials.
-//! Must not change the program.
+//! A safety switch that keeps tests away from real token endpoints, cloud metadata addresses and
+//! cloud credentials. In a test build these are disabled until `main` enables them, so the program
+//! itself is unaffected.
 //!
 //! Each crate that links this crate enables its feature `testing` for tests.
 //! `tests/repository/workspace.rs` checks that.
@@ -8,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static IS_ALLOWED: AtomicBool = AtomicBool::new(!cfg!(any(test, feature = "testing")));
 
-/// Only `main` calls this. A program that Cargo has built together with tests has their features,
-/// and must still log in.
+/// Only `main` calls this. A binary that Cargo has built together with the tests inherits their
+/// features, and must still be able to authenticate.
 pub fn allow_real_endpoints() {
     IS_ALLOWED.store(true, Ordering::Relaxed);
 }

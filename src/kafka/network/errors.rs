@@ -1,5 +1,7 @@
-//! The errors of connections, logins, tokens and requests. They are in one module because they
-//! contain each other. Must not decide what follows from an error.
+//! The error types of the network layer: lost connections, failed requests, failed connection
+//! attempts, failed SASL authentication (`LoginError`) and failed token requests. They are in one
+//! module because they contain each other. The helpers classify them, for example as retriable or
+//! as proof that a broker is alive.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ pub enum LostReason {
     /// The network failed.
     #[error("network error")]
     Io(#[source] io::Error),
-    /// A request was not answered in time.
+    /// A request timed out.
     #[error("{api} timed out after {after:?}")]
     TimedOut {
         /// The request.
@@ -41,7 +43,7 @@ pub enum LostReason {
     /// The peer speaks another protocol.
     #[error("the response is in {0}")]
     OtherProtocol(&'static str),
-    /// A response came that belongs to no request, or not to the next one.
+    /// A response arrived that belongs to no request, or not to the next one.
     #[error("received response {answered} while expecting {expected:?}")]
     Unexpected {
         /// The correlation id of the response.
@@ -52,8 +54,8 @@ pub enum LostReason {
     /// The frame is too short for a header.
     #[error("invalid response header")]
     Header(#[source] DecodeError),
-    /// The login could not be renewed. Brokers with `connections.max.reauth.ms` end a session that
-    /// is not renewed in time.
+    /// Re-authentication failed. Brokers with `connections.max.reauth.ms` end a session that is not
+    /// renewed in time.
     #[error("re-authentication failed")]
     Login(#[source] Arc<LoginError>),
     /// The task of the connection was stopped.
@@ -103,7 +105,7 @@ pub enum RequestError {
         #[source]
         reason: Arc<LostReason>,
     },
-    /// The broker did not answer in time.
+    /// The broker did not respond in time.
     #[error("{api} timed out after {after:?}")]
     TimedOut {
         /// The request.
@@ -134,7 +136,7 @@ pub enum RequestError {
         #[source]
         source: EncodeError,
     },
-    /// A Produce with acks = 0 is never answered, so its outcome would stay unknown. Nothing was
+    /// A Produce with acks = 0 gets no response, so its outcome would stay unknown. Nothing was
     /// sent.
     #[error("Produce with acks = 0 is never answered and not sent")]
     NoAnswerAsked,
@@ -206,7 +208,7 @@ pub enum ConnectError {
         #[source]
         source: Arc<io::Error>,
     },
-    /// The address did not answer in time.
+    /// The address did not respond in time.
     #[error("{address} did not respond within {after:?}")]
     TimedOut {
         /// Name and address.
@@ -214,7 +216,7 @@ pub enum ConnectError {
         /// The time limit.
         after: Duration,
     },
-    /// The connection is open, but the broker did not name its versions.
+    /// The connection is open, but the broker did not respond to ApiVersions.
     #[error("{address} accepts connections but does not respond to Kafka requests")]
     Setup {
         /// The address of the broker.
@@ -232,7 +234,7 @@ pub enum ConnectError {
         #[source]
         source: TlsError,
     },
-    /// The broker did not answer the first message of the TLS handshake.
+    /// The broker did not respond to the first message of the TLS handshake.
     #[error(
         "{address} did not respond to the TLS handshake within {after:?}: this port probably does \
          not use TLS; set protocol to PLAINTEXT or SASL_PLAINTEXT, or use the port of its SSL \
@@ -244,7 +246,7 @@ pub enum ConnectError {
         /// The time limit.
         after: Duration,
     },
-    /// The login failed.
+    /// Authentication failed.
     #[error("cannot authenticate with {address}")]
     Login {
         /// The address of the broker.
@@ -253,7 +255,7 @@ pub enum ConnectError {
         #[source]
         source: Box<LoginError>,
     },
-    /// A broker of another cluster answers. No more requests are sent to it.
+    /// The broker belongs to another cluster. No more requests are sent to it.
     #[error(
         "{address} belongs to cluster {found}, not to cluster {expected}: correct \
          advertised.listeners of the broker that has this address, or the bootstrap server, or the \
@@ -279,7 +281,7 @@ pub enum ConnectError {
     Nobody {
         /// The number of addresses that were tried.
         tried: usize,
-        /// The error of the first login that failed, or else of the last try.
+        /// The first authentication error, or else the error of the last attempt.
         #[source]
         last: Option<Box<Self>>,
     },
@@ -289,7 +291,7 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// The error of the one address that stands for all that were tried.
+    /// The error of the one address that is representative of all that were tried.
     #[doc(hidden)]
     pub fn decisive(&self) -> &Self {
         match self {
@@ -301,8 +303,8 @@ impl ConnectError {
     }
 }
 
-/// True if the host has refused the connection. An unreachable network, or a process without free
-/// descriptors, says nothing about the broker.
+/// True if the host refused the connection. In contrast, an unreachable network or a lack of file
+/// descriptors says nothing about the broker.
 pub fn is_connection_refused(error: &ConnectError) -> bool {
     match error.decisive() {
         ConnectError::Tcp { source, .. } => source.kind() == io::ErrorKind::ConnectionRefused,
@@ -310,8 +312,8 @@ pub fn is_connection_refused(error: &ConnectError) -> bool {
     }
 }
 
-/// True if a broker has named its versions, and the login has then failed for another reason than
-/// the broker's silence.
+/// True if a broker responded to ApiVersions, and authentication then failed for a reason other
+/// than a missing response.
 pub fn is_login_failure(error: &ConnectError) -> bool {
     match error.decisive() {
         ConnectError::Login { source, .. } => !source.is_unanswered(),
@@ -319,8 +321,8 @@ pub fn is_login_failure(error: &ConnectError) -> bool {
     }
 }
 
-/// True if a server has answered the TLS handshake, and one side has refused the other. Other
-/// faults of TLS can be those of a proxy in front of a dead cluster.
+/// True if a server responded to the TLS handshake, and one side rejected the other. Other TLS
+/// errors can come from a proxy in front of a dead cluster.
 pub fn is_certificate_failure(error: &ConnectError) -> bool {
     matches!(
         error.decisive(),
@@ -331,22 +333,22 @@ pub fn is_certificate_failure(error: &ConnectError) -> bool {
     )
 }
 
-/// True if a broker lives, and only a login or a certificate is in the way.
+/// True if a broker is alive, and only authentication or a certificate has failed.
 pub fn is_access_failure(error: &ConnectError) -> bool {
     is_login_failure(error) || is_certificate_failure(error)
 }
 
-/// Why a login failed.
+/// Why SASL authentication failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoginError {
     /// The password or the token file cannot be read.
     #[error("cannot read the secret for authentication")]
     Secret(#[source] Arc<SecretError>),
-    /// There is no token for the login.
+    /// No token could be obtained.
     #[error("cannot get a token for authentication")]
     Token(#[source] Arc<TokenError>),
-    /// No KDC answers, and no earlier ticket is valid.
+    /// No KDC is responding, and no earlier ticket is still valid.
     #[error(
         "GSSAPI authentication as {principal} failed: no KDC responds over TCP ({failures}): \
          restore one, or specify another one in krb5.conf or kerberos_kdcs"
@@ -357,7 +359,7 @@ pub enum LoginError {
         /// Each KDC with its error.
         failures: String,
     },
-    /// The listener does not ask for a login.
+    /// The listener does not use SASL.
     #[error(
         "this listener does not use SASL: set protocol to PLAINTEXT or SSL, or use the port of its \
          SASL listener"
@@ -374,7 +376,7 @@ pub enum LoginError {
         /// The mechanisms that the broker offers.
         offered: String,
     },
-    /// The broker refused the login.
+    /// The broker rejected the credentials.
     #[error(
         "{mechanism} authentication as {user:?} was rejected{words}: check the username and the \
          secret, and that the user has {mechanism} credentials on the cluster"
@@ -387,16 +389,16 @@ pub enum LoginError {
         /// The broker's message or error code, as ` (message)` or ` with CODE`.
         words: String,
     },
-    /// The last login was refused a moment ago. The next one waits, so that the broker does not
-    /// lock the account.
+    /// The last attempt was rejected a moment ago. The next one is delayed, so that the broker does
+    /// not lock the account.
     #[error(
         "waiting {} s before authenticating again, because the last attempt failed: {last}",
         pause.as_secs_f64().ceil()
     )]
     Paused {
-        /// The rest of the pause.
+        /// The remaining delay.
         pause: Duration,
-        /// Why the last login failed.
+        /// Why the last attempt failed.
         last: Arc<Self>,
     },
     /// The broker does not prove that it knows the password, or its message is not valid SCRAM.
@@ -408,26 +410,26 @@ pub enum LoginError {
         #[source]
         source: ScramError,
     },
-    /// The login message cannot be made, for example because of a character in the user name.
+    /// The SASL message cannot be built, for example because of a character in the user name.
     #[error("{0}")]
     Message(String),
-    /// The broker did not answer.
+    /// The broker did not respond.
     #[error("no response to the authentication request")]
     Request(#[source] RequestError),
 }
 
 impl LoginError {
-    /// True if the broker itself has not answered.
+    /// True if the broker itself has not responded.
     pub(crate) const fn is_unanswered(&self) -> bool {
         matches!(self, Self::Request(_))
     }
 
-    /// True if another try at the same broker with the same secret would fail again.
+    /// True if another attempt on the same broker with the same secret would fail again.
     pub(crate) fn is_refusal(&self) -> bool {
         self.blames_secret() || matches!(self, Self::NotAsked | Self::Mechanism { .. })
     }
 
-    /// True if the secret may be wrong. More tries with it could lock the account.
+    /// True if the secret may be wrong. More attempts with it could lock the account.
     pub(crate) fn blames_secret(&self) -> bool {
         matches!(self, Self::Refused { .. } | Self::Scram { .. })
     }
@@ -469,7 +471,7 @@ pub enum TokenError {
         #[source]
         source: TlsError,
     },
-    /// The endpoint did not answer the HTTP request.
+    /// The endpoint did not respond to the HTTP request.
     #[error("the token endpoint {endpoint} is not responding: {words}")]
     Http {
         /// Host and port.
@@ -477,7 +479,7 @@ pub enum TokenError {
         /// The error message.
         words: String,
     },
-    /// The endpoint refused the request.
+    /// The endpoint rejected the request.
     #[error("the token endpoint {endpoint} rejected the request with {status}{words}")]
     Refused {
         /// Host and port.
@@ -487,7 +489,7 @@ pub enum TokenError {
         /// The endpoint's error code as ` (code)`, or an empty text.
         words: String,
     },
-    /// The command gave no token.
+    /// The command returned no token.
     #[error("the command {command} returned no token: {words}")]
     Command {
         /// The program.
@@ -501,13 +503,13 @@ pub enum TokenError {
         /// Host and port.
         endpoint: String,
     },
-    /// A setting, a file or a response of a cloud login cannot be used.
+    /// A setting, a file or a response for cloud authentication is unusable.
     #[error("{0}")]
     Cloud(String),
-    /// The origin of a cloud's credentials gave none.
+    /// The source of a cloud's credentials returned none.
     #[error("no credentials from {origin}")]
     Credentials {
-        /// The origin, in words.
+        /// A description of the source.
         origin: String,
         /// The cause.
         #[source]
@@ -516,7 +518,7 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// Names the origin of credentials at which this error occurred.
+    /// Adds the source of credentials at which this error occurred.
     #[doc(hidden)]
     pub fn at(self, origin: &str) -> Self {
         Self::Credentials {
@@ -525,7 +527,7 @@ impl TokenError {
         }
     }
 
-    /// True if the same secret would be refused again, and more tries could lock the client.
+    /// True if the same secret would be rejected again, and more attempts could lock the client.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
@@ -538,8 +540,8 @@ impl TokenError {
     }
 }
 
-/// True for the errors of a partition's leader that a retry may overcome: after a moment, or at a
-/// new leader.
+/// True for a partition leader's errors that are retriable, either after a moment or on a new
+/// leader.
 pub fn is_retriable_leader_error(code: ErrorCode) -> bool {
     [
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -563,7 +565,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_remedy_names_only_a_login_that_truemirror_has() {
+    fn the_remedy_suggests_only_a_sasl_mechanism_that_truemirror_supports() {
         for (offered, wanted) in [
             (
                 "GSSAPI, SCRAM-SHA-512",

@@ -1,5 +1,5 @@
-//! Sends one HTTP request. Follows no redirect and uses no proxy. Must not know the content of
-//! requests and responses.
+//! A minimal HTTP/1.1 client, used for example to request tokens and cloud credentials. It opens a
+//! new connection for each request, follows no redirects and uses no proxy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +54,8 @@ pub struct HttpResponse {
 }
 
 impl HttpClient {
-    /// Trusts the authorities in `ca_file`, else those of the system. `timeout` is the time limit
-    /// of a request.
+    /// Trusts the CAs in `ca_file`, or else those of the system. `timeout` is the time limit of a
+    /// request.
     pub fn new(ca_file: Option<Location>, whose: &str, timeout: Duration) -> Self {
         let tls = ClientTls {
             ca_file,
@@ -144,7 +144,7 @@ impl HttpClient {
         };
 
         // This future drives the connection. The endpoint may close the connection before the whole
-        // response is read, so a normal end is no error.
+        // response has been read, so a normal close is not an error.
         let driven = async {
             match connection.await {
                 Ok(()) => std::future::pending().await,

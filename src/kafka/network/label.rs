@@ -1,17 +1,18 @@
-//! The words by which an operator knows a cluster: its name, and the places of our credentials.
-//! Must not read a secret.
+//! A `Label` holds what error messages need in order to point the operator to the right place: the
+//! configured name of a cluster, and the locations of our secret, CA file and certificate. It never
+//! contains the secrets themselves.
 
 use truemirror_config::{Sasl, Security, TokenOrigin};
 
-/// The words of the configuration for the errors of one cluster.
+/// The names from the configuration to use in the errors of one cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Label {
     pub(crate) name: Option<String>,
-    /// The place of the password or token that brokers get from us.
+    /// The location of the password or token that we send to brokers.
     pub(crate) secret: Option<String>,
-    /// The place of the trusted authorities.
+    /// The location of the trusted CAs.
     pub(crate) authorities: Option<String>,
-    /// The place of our certificate.
+    /// The location of our certificate.
     pub(crate) certificate: Option<String>,
 }
 
@@ -30,7 +31,7 @@ impl Label {
     }
 }
 
-/// `None` if another service issues the secret, so that no file of ours is wrong.
+/// `None` if another service issues the secret, in which case no local file can be wrong.
 fn secret_place(sasl: &Sasl) -> Option<String> {
     match sasl {
         Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {

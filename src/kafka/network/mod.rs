@@ -1,5 +1,6 @@
-//! Connections to brokers and to other processes: sockets, TLS, logins and the order of requests.
-//! Must not know leaders.
+//! The network layer of the Kafka client: connections to brokers and to other truemirror processes,
+//! with TCP, TLS, SASL authentication, pipelining and pooling. Metadata and partition leaders are
+//! handled one level up, in `cluster`.
 
 pub mod backoff;
 pub mod connect;

@@ -1,5 +1,6 @@
-//! Keeps one connection to the listener of each other sidecar. Connects at the first request, and
-//! again after the connection broke. Must not interpret the requests.
+//! Sends requests to other truemirror processes (*peers*), whose listeners speak the Kafka
+//! protocol. It keeps one connection to each, which it opens at the first request and reopens after
+//! it breaks.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,10 +25,10 @@ pub enum PeerError {
     /// The listener cannot be reached.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The listener does not answer.
+    /// The listener does not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// Another request is making the connection, and this takes too long.
+    /// Another request is opening the connection, and that is taking too long.
     #[error("no connection to {address} within {} s", waited.as_secs_f64())]
     Waited {
         /// The listener.
@@ -41,8 +42,8 @@ pub enum PeerError {
 /// to `tasks`.
 ///
 /// # Errors
-/// If nothing listens there, if the listener does not speak Kafka's protocol, or if it refuses the
-/// login.
+/// If nothing listens there, if the listener does not speak Kafka's protocol, or if it rejects the
+/// credentials.
 pub async fn connect(
     address: &Address,
     secured: &Secured,

@@ -1,5 +1,6 @@
-//! Keeps a connection for each broker and lane. Connects at the first use, and again after a
-//! connection broke, with growing pauses. Must not know metadata, nor which broker to ask.
+//! The connection pool of one cluster. It keeps one connection for each broker and `Lane` (the
+//! purpose of a connection), connects on first use, and reconnects with exponential backoff. The
+//! caller supplies the broker's address.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,12 +22,12 @@ use crate::network::dial::Secured;
 use crate::network::errors::is_connection_refused;
 
 /// The longest pause after a refused connection. Such an attempt costs no broker any work, and a
-/// stop needs several of them to learn that the source is dead.
+/// failover needs several of them to conclude that the source is dead.
 const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 
-/// The purpose of a connection. A broker handles the requests of one connection in order. A long
-/// poll, or a Produce that waits for replicas, delays all requests behind it. So different work has
-/// different connections.
+/// The purpose of a connection. A broker handles the requests of one connection in order, so a long
+/// poll, or a Produce that waits for replicas, delays all requests after it. Different kinds of
+/// work therefore use different connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
     /// Metadata, configs, offsets.
@@ -35,23 +36,23 @@ pub enum Lane {
     Fetch(u16),
     /// Appends of one lane of the data path.
     Produce(u16),
-    /// Requests that measure how quickly a broker answers.
+    /// Requests that measure how quickly a broker responds.
     Probe,
-    /// Control records for holes, and the questions for end offsets that belong to them.
+    /// Control records that fill holes, and the related requests for end offsets.
     Markers,
     /// Long series of control records, so that they do not delay short ones.
     ManyMarkers,
     /// Reads that compare logs.
     Compare,
-    /// Appends to the state log, and the questions that belong to them.
+    /// Appends to the state topic, and the related requests.
     State,
-    /// The long poll that follows the state log.
+    /// The long poll that follows the state topic.
     StateTail,
     /// The offsets of groups.
     Groups,
     /// Joining a group, which waits for its other members.
     Group,
-    /// Heartbeats to the coordinator of a group, also while we join.
+    /// Heartbeats to the coordinator of a group, even while we join.
     Heartbeat,
 }
 
@@ -59,16 +60,16 @@ pub enum Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum PoolLane {
     Named(Lane),
-    /// CreateTopics, CreatePartitions and DeleteTopics. Under a `controller_mutation_rate` a broker
-    /// mutes their connection, often for a minute.
+    /// CreateTopics, CreatePartitions and DeleteTopics. Under a `controller_mutation_rate` quota, a
+    /// broker throttles their connection, often for a minute.
     Mutations,
-    /// Questions whether the cluster lives, while another connection is muted.
+    /// Liveness probes while another connection is throttled.
     Pulse,
     /// The offsets of share groups, for which a broker waits for other coordinators.
     ShareGroups,
     /// Requests about share groups that may take long.
     SlowShareGroups,
-    /// Further connections for a burst of offset commits.
+    /// Additional connections for a burst of offset commits.
     Commits(usize),
     Overlap(OverlapLane),
 }
@@ -82,8 +83,9 @@ impl PoolLane {
     }
 }
 
-/// The connections for appends that overlap with the replication. A late delivery can misplace such
-/// a request, so its connection ends with a reset.
+/// The connections for appends that do not wait for the destination's replication. If such a
+/// request were delivered late, it could land at the wrong offset. So these connections close with
+/// a TCP reset, which drops unsent bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OverlapLane {
     Batches,
@@ -127,7 +129,7 @@ pub(crate) struct PoolOptions {
 /// Asks the broker at the other end which cluster it belongs to.
 ///
 /// # Errors
-/// If the broker does not answer.
+/// If the broker does not respond.
 pub async fn cluster_id_of(
     connection: &Connection,
     timeout: Duration,
@@ -206,7 +208,7 @@ pub(crate) struct Pool {
     connector: Arc<dyn Connect>,
     options: PoolOptions,
     tasks: TaskTracker,
-    /// A broker has asked for a pause on one of the connections.
+    /// Notified when a broker throttles one of the connections.
     throttled: Arc<Notify>,
 }
 
@@ -235,8 +237,8 @@ impl Pool {
         slot.usable()
     }
 
-    /// Returns the connection of `key`, and connects if necessary. Callers at the same time share
-    /// one attempt. After a failure the next caller waits for the end of the pause.
+    /// Returns the connection of `key`, and connects if necessary. Concurrent callers share one
+    /// attempt. After a failure, the next caller waits for the backoff.
     pub(crate) async fn connection(
         &self,
         key: Key,
@@ -301,8 +303,8 @@ impl Pool {
         Ok(connection)
     }
 
-    /// Another cluster may answer at an address that a broker advertises, and it may have topics of
-    /// the same names. So a new connection must show the id of our cluster, once that is known.
+    /// An address that a broker advertises may lead to another cluster, which may have topics of
+    /// the same names. So a new connection must report the ID of our cluster, once that is known.
     async fn check_cluster_id(
         &self,
         connection: &Connection,
@@ -341,7 +343,7 @@ impl Pool {
         }
     }
 
-    /// Closes the connections to an address. Their requests end at once.
+    /// Closes the connections to an address. Their requests fail immediately.
     pub(crate) fn close_at(&self, address: &Address) {
         for slot in self.slots().values() {
             if let Some((_, connection)) = slot.established().take_if(|(at, _)| at == address) {
@@ -360,7 +362,7 @@ impl Pool {
         })
     }
 
-    /// The end of the longest pause that a quota imposes on an open connection now.
+    /// When the longest current throttling of an open connection ends.
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
         self.slots()
             .values()
@@ -368,7 +370,7 @@ impl Pool {
             .max()
     }
 
-    /// The open connections from which a broker reads nothing now, because of a quota.
+    /// The open connections that a broker is currently throttling.
     pub(crate) fn muted(&self) -> Vec<Key> {
         let pause_end = |slot: &Slot| slot.usable()?.throttled_until();
         let slots = self.slots();
@@ -376,7 +378,7 @@ impl Pool {
         muted.map(|(key, _)| *key).collect()
     }
 
-    /// Ends if a broker has asked for a pause since the last call.
+    /// Returns once a broker has throttled a connection since the last call.
     pub(crate) async fn until_throttled(&self) {
         self.throttled.notified().await;
     }

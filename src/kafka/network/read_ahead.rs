@@ -1,5 +1,6 @@
-//! Turns the small reads of rustls into large reads of the socket. Must not keep a buffer while it
-//! waits for the socket.
+//! A read buffer between the socket and rustls, which turns rustls's small reads into large reads
+//! of the socket. The buffer is freed while waiting for data, so idle connections use no memory for
+//! it.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -8,13 +9,13 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-/// The most bytes of one read from the socket. By itself, rustls reads 4 KiB at a time, and at most
-/// one record.
+/// The maximum size of one read from the socket. Without this buffer, rustls reads 4 KiB at a time,
+/// and at most one TLS record.
 const READ_BYTES: usize = 256 * 1024;
 
-/// A stream with a buffer for reads. Unlike tokio's `BufReader`, it does not fill the buffer with
-/// zeros, and frees it whenever the socket is empty. So the buffer can be large, and the
-/// connections of a thread take turns with the same memory.
+/// A stream with a read buffer. Unlike tokio's `BufReader`, it does not zero the buffer, and frees
+/// it whenever the socket is empty. So the buffer can be large, and the connections of a thread
+/// reuse the same memory.
 pub(crate) struct ReadAhead<S> {
     stream: S,
     buffer: BytesMut,
@@ -90,7 +91,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn small_reads_get_all_bytes_of_large_reads_and_then_the_end() {
+    async fn small_reads_return_all_buffered_bytes_and_then_eof() {
         let sent: Vec<u8> = (0..251).cycle().take(2 * READ_BYTES + 7).collect();
         let (near, mut far) = duplex(sent.len());
         far.write_all(&sent).await.unwrap();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_waits_has_no_buffer() {
+    async fn the_buffer_is_freed_while_the_stream_waits_for_data() {
         let (near, mut far) = duplex(100);
         let mut stream = ReadAhead::new(near);
         for byte in [1, 2] {

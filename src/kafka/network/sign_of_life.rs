@@ -1,5 +1,6 @@
-//! Remembers when a broker last showed that it lives, although no caller got a response: a login
-//! was held up, or a quota muted a connection. Must not send requests.
+//! Records when a broker last showed that it is alive even though no caller received a response,
+//! because authentication was stuck or a quota throttled the connection. This keeps a live cluster
+//! from being treated as dead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

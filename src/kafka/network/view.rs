@@ -1,6 +1,7 @@
-//! Shows a source as its mirror needs it: each topic has the name of its copy, and each log starts
-//! where its copy starts. So no other code knows two names, or the records in front of a late
-//! start. Must not send requests.
+//! Applies a mirror's topic prefix and start position (`mirror.topics.start`) inside the
+//! connections to its source, by rewriting requests and responses. Each source topic appears under
+//! its name on the destination, and each log appears to start where mirroring starts. So no other
+//! code has to handle two names for a topic, or the records before that start.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -77,7 +78,7 @@ impl ResponseChange {
             R::add_prefix(response, &self.view.prefix);
         }
 
-        // The names change first, because the first offsets belong to the names of the copies.
+        // Rename first, because the first offsets are keyed by the names on the destination.
         if self.has_log_starts
             && let Some(first_offset) = self.view.first_offsets.get()
         {

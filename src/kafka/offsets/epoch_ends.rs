@@ -1,4 +1,5 @@
-//! Asks leaders where a leader epoch ends, as a consumer does. Must not interpret the offsets.
+//! Asks partition leaders for the end offset of a leader epoch, with OffsetForLeaderEpoch, as a
+//! consumer does to detect log truncation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,15 +19,16 @@ use crate::cluster::{Cluster, Lane};
 pub struct EpochQuery {
     pub partition: TopicPartition,
     pub leader: BrokerId,
-    /// The broker refuses the request if it leads in another epoch. [`LeaderEpoch::NONE`] checks
-    /// nothing.
+    /// The broker rejects the request if it leads in another epoch. [`LeaderEpoch::NONE`] disables
+    /// this check.
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch whose end is requested.
     pub epoch: LeaderEpoch,
 }
 
 /// For each partition, the last epoch up to the requested one, and the offset at which the next
-/// begins. Leaves out a partition whose leader is silent, refuses, or has only lower epochs.
+/// begins. Omits a partition whose leader is not responding, returns an error, or has only lower
+/// epochs.
 #[truemirror_host::boxed]
 pub async fn epoch_ends(
     cluster: &Cluster,

@@ -1,4 +1,5 @@
-//! Looks up the offsets of `mirror.topics.start`. Must not record them.
+//! Resolves the setting `mirror.topics.start` ("latest" or a timestamp) to the first source offset
+//! to mirror in each partition. The caller stores the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::offsets::times::{FirstRecord, first_record_since};
 
 const TOPICS_AT_ONCE: usize = 16;
 
-/// The first offset to copy of each partition. Leaves out a topic whose leaders do not respond.
+/// The first offset to mirror in each partition. Omits a topic whose leaders do not respond.
 /// Without a `beginning`, the mirror begins now.
 #[truemirror_host::boxed]
 pub async fn first_offsets(
@@ -26,8 +27,8 @@ pub async fn first_offsets(
     start: Start,
     beginning: Option<&Beginning>,
 ) -> BTreeMap<Arc<str>, OffsetsByPartition> {
-    // The ends come first, so that a record behind them is copied even if the look-up has not seen
-    // it.
+    // Read the end offsets first, so that a record after them is mirrored even if the timestamp
+    // lookup has not seen it.
     let mut ends = topic_ends(source, metadata, topics, OffsetKind::LastStable).await;
     if let Some(beginning) = beginning {
         for (topic, ends) in &mut ends {

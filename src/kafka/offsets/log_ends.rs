@@ -1,8 +1,8 @@
-//! Reads where logs start and end, with one request for each leader and kind of offset. Must not
-//! retry, nor interpret the offsets.
+//! Reads offsets of many partitions, such as the log start offset or the high watermark, with one
+//! ListOffsets request for each leader and kind of offset. Retries are up to the caller.
 //!
-//! The caller names the kinds, and the broker reads them in this order. Callers depend on that: the
-//! offset of a later kind was not read before that of an earlier kind.
+//! The caller lists the kinds, and the broker reads them in that order. Callers rely on this: the
+//! offset of a later kind is never older than that of an earlier kind.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ pub enum EndsError {
 /// An offset for each kind.
 pub type EndsResult<const N: usize> = Result<[i64; N], EndsError>;
 
-/// A partition with the leader epoch that the caller knows, so that a former leader refuses.
-/// [`LeaderEpoch::NONE`] checks nothing.
+/// A partition with the leader epoch that the caller knows, so that a former leader rejects the
+/// request. [`LeaderEpoch::NONE`] disables this check.
 pub type InEpoch = (TopicPartition, LeaderEpoch);
 
 /// The partitions of each leader. Leaves out partitions without a leader.
@@ -124,8 +124,8 @@ struct Route<'c> {
     timeout: Duration,
 }
 
-/// The offsets of one partition. With it the functions below are not generic over the number of
-/// kinds, and are compiled once.
+/// The offsets of one partition. Using a `Vec` keeps the functions below from being generic over
+/// the number of kinds, so they are compiled only once.
 type Row = Result<Vec<i64>, EndsError>;
 
 fn into_array<const N: usize>(row: Row) -> EndsResult<N> {

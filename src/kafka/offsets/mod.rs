@@ -1,5 +1,6 @@
-//! Asks a leader where logs start and end and which producers it knows, and removes old records.
-//! Must not find the leader: the connection must lead to it.
+//! The ListOffsets, DescribeProducers and DeleteRecords requests. The functions in this file take a
+//! connection, which must lead to the leader of the partitions. The submodules find the leaders
+//! themselves.
 
 pub mod epoch_ends;
 pub mod late_start;
@@ -37,8 +38,9 @@ pub enum OffsetKind {
     LogEnd,
 }
 
-/// A replica id that no broker has. For any id but -1 and -2 only the leader answers, with the log
-/// end (measured on Kafka 4.4.0). For -2 followers answer too, each with its own log end.
+/// A replica ID that no broker has. For any ID other than -1 and -2, only the leader responds, with
+/// the log end offset (measured on Kafka 4.4.0). For -2, followers respond too, each with its own
+/// log end offset.
 const NO_REPLICA: BrokerId = BrokerId(-3);
 
 impl OffsetKind {
@@ -57,10 +59,10 @@ impl OffsetKind {
     }
 }
 
-/// Why one partition of an answered request has no result.
+/// Why a response has no result for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PartitionError {
-    /// The broker refuses the partition.
+    /// The broker returned an error for the partition.
     #[error("{code}{}", broker_message(message.as_deref()))]
     Refused {
         /// The error code.
@@ -104,7 +106,7 @@ fn partition_result(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), Pa
 }
 
 /// Requests one offset of each log. Each partition has the leader epoch that the caller knows, so
-/// that a former leader refuses. With [`LeaderEpoch::NONE`] the broker does not check.
+/// that a former leader rejects the request. With [`LeaderEpoch::NONE`] the broker does not check.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -154,8 +156,8 @@ pub async fn list_offsets(
     ))
 }
 
-/// Asks which producers the logs of the partitions know. Followers answer too, from their own logs,
-/// so the connection must lead to the leader.
+/// Describes the active producers of the partitions. Followers respond too, from their own logs, so
+/// the connection must lead to the leader.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -244,7 +246,7 @@ pub(crate) fn broker_timeout_ms(timeout: Duration) -> i32 {
     i32::try_from(timeout.mul_f64(0.75).as_millis()).unwrap_or(i32::MAX)
 }
 
-/// The broker's message for the end of a line. Some brokers send an empty message.
+/// The broker's message, formatted as a suffix for an error. Some brokers send an empty message.
 pub(crate) fn broker_message(message: Option<&str>) -> String {
     match message {
         None | Some("") => String::new(),

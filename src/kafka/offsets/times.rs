@@ -1,4 +1,5 @@
-//! Looks up times in a log, as `offsetsForTimes` of a consumer does. Must not retry.
+//! Looks up offsets by timestamp in one partition, like a consumer's `offsetsForTimes`. Retries are
+//! up to the caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,7 @@ pub enum LookUpCause {
     Refused(ErrorCode),
 }
 
-/// The place and the time of a record.
+/// The offset and the timestamp of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timed {
     pub offset: i64,
@@ -51,17 +52,18 @@ pub struct Timed {
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 
-/// Where a log has its first record of some time or a later time.
+/// Where a log has its first record at or after a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstRecord {
     At(i64),
-    /// The log has had no such record before the question.
+    /// The log had no such record at the time of the request.
     Nowhere,
     /// The broker finds none, but the log may have one.
     Unknown,
 }
 
-/// The first decided record of this time or a later time. A control record counts too.
+/// The first record at or after this time and below the last stable offset. A control record counts
+/// too.
 #[truemirror_host::boxed]
 pub async fn look_up(
     cluster: &Cluster,
@@ -78,11 +80,12 @@ pub async fn look_up(
     outcome.map_err(|cause| failed(cluster, partition, cause))
 }
 
-/// Like [`look_up`], but includes undecided records, and does not take "no offset" for "no record".
+/// Like [`look_up`], but includes records of open transactions, and does not assume that "no
+/// offset" means "no record".
 ///
-/// A broker searches only the first segment that has had such a time
-/// (`UnifiedLog.searchOffsetInLocalLog`). It finds nothing if that record lies below the log start,
-/// whatever the later segments have.
+/// A broker searches only the first segment that has contained such a timestamp
+/// (`UnifiedLog.searchOffsetInLocalLog`). It finds nothing if that record is below the log start
+/// offset, whatever the later segments contain.
 pub async fn first_record_since(
     cluster: &Cluster,
     partition: &TopicPartition,
@@ -99,7 +102,7 @@ pub async fn first_record_since(
             return Ok(FirstRecord::Nowhere);
         }
 
-        // The record can have arrived after the first question.
+        // The record may have arrived after the first request.
         let record = leader.ask(time, READ_UNCOMMITTED).await?;
         Ok(record.map_or(FirstRecord::Unknown, |record| {
             FirstRecord::At(record.offset)
@@ -153,8 +156,8 @@ impl<'p> Leader<'p> {
 
     /// True if it is proven that a look-up of `time` without a result has missed no record.
     async fn confirms_no_record_since(&self, time: i64) -> Result<bool, LookUpCause> {
-        // A broker before Kafka 3.0 does not tell the highest time. Its look-up is right if no
-        // record lies below the log start.
+        // A broker before Kafka 3.0 does not report the highest timestamp. Its lookup is reliable
+        // if no record is below the log start offset.
         if !self.connection.offers::<ListMaxTimestampRequest>(7) {
             let log_start = self.ask(EARLIEST, READ_UNCOMMITTED).await?;
             return Ok(log_start.is_some_and(|start| start.offset == 0));
@@ -168,7 +171,7 @@ impl<'p> Leader<'p> {
         let response = self.connection.call(&request, self.timeout).await;
         match answer_in(response.map_err(LookUpCause::Request)?.topics) {
             Ok(newest) => Ok(newest.is_some_and(|record| record.timestamp < time)),
-            // Other products offer the version without this timestamp.
+            // Other Kafka-compatible products support this version, but not this special timestamp.
             Err(LookUpCause::Refused(code)) if !is_retriable_leader_error(code) => Ok(false),
             Err(cause) => Err(cause),
         }
@@ -196,8 +199,8 @@ fn answer_in(topics: Vec<ListOffsetsTopicResponse>) -> Result<Option<Timed>, Loo
     }))
 }
 
-/// The latest time of a log, but at most `limit`; -1 if no record has a time. Bisects, because
-/// brokers before Kafka 3.0 do not tell it.
+/// The highest timestamp in a log, capped at `limit`. -1 if no record has one. Uses bisection,
+/// because brokers before Kafka 3.0 do not report it.
 pub(crate) async fn latest_time(
     cluster: &Cluster,
     partition: &TopicPartition,

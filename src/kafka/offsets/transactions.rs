@@ -1,5 +1,7 @@
-//! Requests the transactional ids of producers, and the open transactions that coordinators and
-//! leaders know. Must not change a transaction.
+//! Read-only requests about transactions: the transactional IDs of producers, and the open
+//! transactions that coordinators and partition leaders know. A `PendingMarker` is a partition that
+//! an open transaction has added, and to which the coordinator will still write a commit or abort
+//! marker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +45,7 @@ pub enum TransactionsError {
     Connect(ConnectError),
     #[error("{}", chain(.0))]
     Request(RequestError),
-    /// A coordinator moves, or still loads its state.
+    /// A coordinator is moving, or is still loading its state.
     #[error("{0}")]
     CoordinatorNotReady(ErrorCode),
     #[error("{side} broker {broker} does not list its transactions: {cause}")]
@@ -80,8 +82,8 @@ pub enum Listing {
     Unsupported,
 }
 
-/// The transactional ids of those producers that a broker names, or of all if `producers` is empty.
-/// A broker names only ids on which we have the right Describe.
+/// The transactional IDs of these producers, or of all if `producers` is empty. A broker returns
+/// only IDs on which we have the Describe permission.
 pub async fn transactional_ids(
     cluster: &Cluster,
     producers: &[ProducerId],
@@ -107,8 +109,8 @@ pub async fn transactional_ids(
         .collect()
 }
 
-/// The partitions that open transactions have added, also without a record. A broker names only ids
-/// on which we have the right Describe, and none before Kafka 3.0.
+/// The partitions that open transactions have added, even without writing a record. A broker
+/// returns only IDs on which we have the Describe permission, and none before Kafka 3.0.
 pub async fn open_transactions(
     cluster: &Cluster,
     timeout: Duration,
@@ -159,7 +161,7 @@ pub async fn pending_markers(
         });
     }
 
-    // The next try needs the address of a broker that has just joined.
+    // The next attempt needs the address of a broker that has just joined.
     let pending = pending_markers_at_each(cluster, &found.brokers, timeout).await;
     pending.inspect_err(|_| cluster.request_refresh())
 }
@@ -172,8 +174,8 @@ pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, Tr
         return Ok(Listing::Unsupported);
     }
 
-    // Only an ACL for all ids matches this name. Each broker checks the right before it looks for
-    // the id.
+    // Only an ACL for all IDs matches this name. Each broker checks the permission before it looks
+    // up the ID.
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text("*")]);
     let response = connection.call(&request, timeout).await;
     let response = response.map_err(TransactionsError::Request)?;
@@ -292,7 +294,7 @@ async fn pending_markers_at(
     Ok(markers)
 }
 
-/// Says that the cluster waits for this marker, and what ends the wait.
+/// A message that says which open transaction is being waited for, and how to end it.
 pub fn describe_wait(cluster: &Cluster, marker: &PendingMarker) -> String {
     format!(
         "transactional.id {} has an open transaction in topic {} at the {} (partition {}); end \
@@ -304,8 +306,8 @@ pub fn describe_wait(cluster: &Cluster, marker: &PendingMarker) -> String {
     )
 }
 
-/// A coordinator that moves or loads may have transactions that it does not show, so its response
-/// is an error. Other codes are ignored, because a retry would not change them.
+/// A coordinator that is moving or loading may have transactions that it does not list, so its
+/// response is an error. Other codes are ignored, because a retry would not change them.
 fn ensure_coordinator(code: ErrorCode) -> Result<(), TransactionsError> {
     if code.is_of_coordinator() {
         return Err(TransactionsError::CoordinatorNotReady(code));

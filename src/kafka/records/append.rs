@@ -1,6 +1,7 @@
-//! Appends small batches to one partition, one at a time: the state log. Runs the effects of the
-//! append machine of `domain::append`. The data path in `mirror` drives thousands of such machines
-//! at once. Must not choose the records to append, nor compare logs.
+//! An idempotent producer for one partition of the state topic, which appends one small batch at a
+//! time. The decisions come from `AppendMachine` in `domain::append`, a pure state machine that
+//! ensures that each batch lands at the expected offset. This file sends the requests that the
+//! machine asks for. After an unknown outcome, the caller must reread the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,14 +37,14 @@ use crate::offsets::{OffsetKind, describe_producers};
 /// The longest wait for a leader before the next check.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
-/// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks.
-/// After each refusal the next of these hours is taken off the host's time. After the last, records
-/// have no timestamp: brokers always accept that, but soon forget the producer.
+/// Since Kafka 4.0, brokers reject timestamps that are more than an hour ahead of their clocks.
+/// After each rejection, the next number of hours in this list is subtracted from the host's time.
+/// After the last, records get no timestamp: brokers always accept that, but soon forget the
+/// producer.
 const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
 
-/// Says what a response to Produce means for the batch. A few codes refuse the batch. All other
-/// codes are transient, unknown ones too, because to append again is safe and to skip a batch is
-/// not.
+/// Classifies a Produce response. A few codes reject the batch. All other codes, including unknown
+/// ones, are treated as transient, because appending again is safe and skipping a batch is not.
 pub fn classify(response: &PartitionProduceResponse) -> Response {
     match response.error_code {
         ErrorCode::NONE => Response::Appended {
@@ -108,8 +109,8 @@ pub enum Appended {
     /// The outcome is unknown, or another process has appended. The caller must read the log again,
     /// beginning with [`LogAppender::settle`].
     Doubt,
-    /// The broker refuses the batch, or another process writes to the log. The caller must read the
-    /// log again here too.
+    /// The broker rejected the batch, or another process is writing to the log. The caller must
+    /// reread the log in this case too.
     Failed(AppendFailure),
     /// The records do not fit into a batch.
     Impossible(EncodeError),
@@ -122,7 +123,7 @@ pub enum BrokerTime {
     Known(i64),
     /// For example, the broker denies control records. Appends can continue.
     Unknown,
-    /// The log may have the control record or not. The caller must read the log again.
+    /// The control record may or may not be in the log. The caller must reread the log.
     Doubt,
 }
 
@@ -130,7 +131,7 @@ pub enum BrokerTime {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Timestamps {
     OfCaller,
-    /// The appender has set them, and sets earlier ones if the broker refuses them.
+    /// The appender has set them, and sets earlier ones if the broker rejects them.
     OfHost,
 }
 
@@ -143,7 +144,7 @@ pub struct LogAppender {
     machine: AppendMachine,
     request_timeout: Duration,
     wall_clock_ms: fn() -> i64,
-    /// How often the broker has refused the timestamps of [`LogAppender::append_now`].
+    /// How often the broker has rejected the timestamps of [`LogAppender::append_now`].
     timestamp_refusals: usize,
     /// The next step that the machine wants.
     next: Effect,
@@ -173,7 +174,7 @@ impl LogAppender {
         }
     }
 
-    /// True if the broker has refused the time of this host.
+    /// True if the broker has rejected a timestamp from this host's clock.
     #[doc(hidden)]
     pub fn has_wrong_clock(&self) -> bool {
         self.timestamp_refusals > 0
@@ -244,8 +245,8 @@ impl LogAppender {
         self.send(records, Timestamps::OfCaller).await
     }
 
-    /// Like [`LogAppender::append`], and gives the records the present time. Works also if the
-    /// clock of this host is wrong.
+    /// Like [`LogAppender::append`], but stamps the records with the current time. Works even if
+    /// the clock of this host is wrong.
     #[doc(hidden)]
     pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
         self.stamp(&mut records);
@@ -442,7 +443,7 @@ impl LogAppender {
         let Some((broker, epoch)) = self.known_leader() else {
             self.cluster.request_refresh();
             let mut changes = self.cluster.watch();
-            // After a change and after the pause alike, the caller checks again.
+            // Whether the metadata changes or the pause ends, the caller checks again.
             timeout(LEADER_PAUSE, changes.changed()).await.ok();
             return None;
         };
@@ -480,7 +481,7 @@ impl LogAppender {
         })
     }
 
-    /// `None` if the leader gives no answer, and `Some(None)` if it does not know the producer.
+    /// `None` if the leader does not respond, and `Some(None)` if it does not know the producer.
     async fn read_producer(&self, producer_id: ProducerId) -> Option<Option<ProducerEntry>> {
         let (_, connection) = self.connect_to_leader().await?;
         let partitions = [self.partition.clone()];

@@ -1,6 +1,10 @@
-//! Observes the log cleaner of the destination: whether it can remove fillers, whether brokers show
-//! the configs of a stage, and whether a replica still has a filler. Must not change configs:
-//! `sync::configs::bulk_fill` does.
+//! Read-only checks on the destination's log cleaner. In a *bulk fill*, truemirror writes
+//! placeholder records (*fillers*) for offsets that have no record on the source, and then has log
+//! compaction remove them. The fill goes through stages, each with its own topic configs, which
+//! `sync::configs::bulk_fill` sets.
+//!
+//! This file checks whether the cleaner can remove fillers, whether the brokers have applied the
+//! configs of a stage, and whether a replica still contains a filler.
 
 use std::ops::Range;
 use std::slice::from_ref;
@@ -44,7 +48,7 @@ pub enum Scan {
     Clean,
     /// The first filler has this offset.
     FillerAt(i64),
-    /// The replica has no filler below this offset. The next scan goes on there.
+    /// The replica has no filler below this offset. The next scan continues there.
     ReadUpTo(i64),
 }
 
@@ -74,15 +78,16 @@ pub enum CleanerError {
     Records(RecordsError),
 }
 
-/// True if a broker has refused a request, and would refuse it again.
+/// True if a broker has rejected a request with a non-retriable error.
 fn is_lasting(error: &AdminError) -> bool {
     let lasts =
         |code| !is_retriable_admin_error(code) && code != ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     error.code().is_some_and(lasts)
 }
 
-/// Why the fillers of a bulk fill might stay in this topic. With a `topic_stage`, a fill of the
-/// topic has begun: then truemirror itself has set a policy `delete`.
+/// Why the cleaner might not remove the fillers of a bulk fill from this topic. A `topic_stage`
+/// means that a fill has already begun, in which case truemirror itself has set the policy
+/// `delete`.
 #[truemirror_host::boxed]
 pub async fn obstacle(
     destination: &Cluster,
@@ -127,8 +132,8 @@ pub async fn obstacle(
     Ok(None)
 }
 
-/// Why the cleaner of one of these brokers might not remove fillers. An obstacle at one broker
-/// counts more than an error at another.
+/// Why the cleaner of one of these brokers might not remove fillers. A blocker on one broker takes
+/// precedence over an error on another.
 pub async fn broker_obstacle(
     destination: &Cluster,
     brokers: &[BrokerId],
@@ -159,7 +164,7 @@ async fn fault_at(
     broker: BrokerId,
     timeout: Duration,
 ) -> Result<Option<String>, CleanerError> {
-    // A first copy must not wait for a broker that is down.
+    // The initial mirroring of a topic must not wait for a broker that is down.
     if !destination.leaders().brokers.contains_key(&broker) {
         return Ok(Some("cannot run, because the broker is offline".to_owned()));
     }
@@ -194,9 +199,9 @@ pub async fn compaction_lag(
     Ok(compaction_lag_ms(&effective(&configs)))
 }
 
-/// The latest time that a segment with fillers may have. The cleaner reads neither a segment that
-/// is younger than `lag_ms`, nor the active segment. So a record of the source must be late enough
-/// to roll it, and so must the control record of a stop.
+/// The latest timestamp that a segment with fillers may have. The cleaner skips the active segment
+/// and any segment that is younger than `lag_ms`. So a later record from the source must be new
+/// enough to roll the segment, and so must the control record that is written when mirroring stops.
 #[truemirror_host::boxed]
 pub async fn horizon(
     source: &Cluster,
@@ -209,8 +214,8 @@ pub async fn horizon(
     Ok(latest.saturating_sub(ROLL_MS))
 }
 
-/// `min.compaction.lag.ms` of the topic, if each of these brokers has the configs of the stage in
-/// force.
+/// `min.compaction.lag.ms` of the topic, if each of these brokers has applied the configs of the
+/// stage.
 pub async fn lag_if_stage_in_force(
     destination: &Cluster,
     topic: &Arc<str>,
@@ -280,7 +285,7 @@ pub async fn first_filler(
 
         let (batches, next) = match replica.read(position).await {
             Ok(read) => read,
-            // The next scan meets the error again, and need not repeat the reads in front of it.
+            // The next scan hits the error again, but need not repeat the reads before it.
             Err(_) if position > range.start => return Ok(Scan::ReadUpTo(position)),
             Err(error) => return Err(CleanerError::Replica(error)),
         };

@@ -1,5 +1,6 @@
-//! Incremental fetch sessions (KIP-227): a request contains only the partitions that changed since
-//! the last one. Must not decide what to fetch.
+//! The client side of incremental fetch sessions (KIP-227), in which a Fetch request contains only
+//! the partitions that changed since the last one. It builds the requests, and the caller sends
+//! them.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,12 +20,12 @@ pub struct Wanted {
     pub topic_id: TopicId,
     /// The next offset to fetch.
     pub fetch_offset: i64,
-    /// The last leader epoch that we know, so that a former leader refuses the request.
+    /// The last leader epoch that we know, so that a former leader rejects the request.
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch of the record before `fetch_offset`. With it the leader finds out whether the two
     /// logs have diverged.
     pub last_fetched_epoch: LeaderEpoch,
-    /// The most bytes of this partition in one response. The first batch may be larger.
+    /// The maximum bytes for this partition in one response. The first batch may be larger.
     pub partition_max_bytes: i32,
 }
 
@@ -35,7 +36,7 @@ pub struct FetchLimits {
     pub max_wait_ms: i32,
     /// The number of bytes that ends this wait.
     pub min_bytes: i32,
-    /// The most bytes in one response. The first batch may be larger.
+    /// The maximum bytes in one response. The first batch may be larger.
     pub max_bytes: i32,
     /// True to read up to the last stable offset, false to read up to the high watermark.
     pub read_committed: bool,
@@ -81,7 +82,7 @@ impl FetchSession {
         }
     }
 
-    /// Takes the partitions that are new or have changed into the session, and returns them.
+    /// Adds the partitions that are new or have changed to the session, and returns them.
     fn note_changes(&mut self, wanted: &[Wanted]) -> Vec<FetchTopic> {
         let mut topics: Vec<FetchTopic> = Vec::new();
         for entry in wanted {
@@ -97,7 +98,7 @@ impl FetchSession {
                 partition_max_bytes: entry.partition_max_bytes,
                 ..FetchPartition::default()
             };
-            // The order decides which partitions fill the response, so a topic may stand in the
+            // The order decides which partitions fill the response, so a topic may appear in the
             // request several times.
             match topics.last_mut() {
                 Some(last) if last.topic == entry.partition.topic => {
@@ -162,7 +163,7 @@ impl FetchSession {
 
         if session_id == 0 {
             // The broker has no room for a session, so the next request contains all partitions.
-            // This answer still has data.
+            // This response still has data.
             self.id = 0;
             self.epoch = 0;
             return true;
@@ -173,8 +174,8 @@ impl FetchSession {
         true
     }
 
-    /// Replaces the session with the next request. Its response has all partitions, also without a
-    /// change.
+    /// Replaces the session with the next request, whose response then has all partitions, even
+    /// unchanged ones.
     #[doc(hidden)]
     pub fn renew(&mut self) {
         self.epoch = 0;
@@ -225,7 +226,8 @@ mod tests {
         }
     }
 
-    /// Session id and epoch, partitions asked with their offsets, partitions forgotten.
+    /// Checks the session ID and epoch, the requested partitions with their offsets, and the
+    /// forgotten partitions.
     fn check(
         request: &FetchRequest,
         session: (i32, i32),
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn one_topic_without_an_id_has_the_whole_session_name_its_topics() {
+    fn one_topic_without_an_id_makes_the_whole_session_use_topic_names() {
         let mut nameless = wanted(0, 5);
         nameless.topic_id = TopicId::default();
         nameless.partition = TopicPartition::new("u", 0);
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_session_begins_anew() {
+    fn a_lost_session_is_replaced_with_a_full_request() {
         for code in [
             ErrorCode::FETCH_SESSION_ID_NOT_FOUND,
             ErrorCode::INVALID_FETCH_SESSION_EPOCH,
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_goes_round_past_zero() {
+    fn the_session_epoch_wraps_around_and_skips_zero() {
         let mut session = FetchSession {
             id: 7,
             epoch: i32::MAX,
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn responses_name_topics_by_name_or_by_id() {
+    fn response_partitions_are_matched_by_topic_name_or_id() {
         let mut session = FetchSession::default();
         session.request(&[wanted(0, 5)], LIMITS);
         let found = Some(TopicPartition::new("t", 0));
@@ -353,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewed_session_closes_the_old_session_and_names_unchanged_partitions() {
+    fn renewing_closes_the_old_session_and_resends_unchanged_partitions() {
         let mut session = FetchSession::default();
         let all = [wanted(0, 5)];
         session.request(&all, LIMITS);

@@ -1,5 +1,5 @@
-//! Sends Fetch requests for many partitions to one broker, in a fetch session, and splits the
-//! responses into batches. Must not decide what the batches mean.
+//! Sends Fetch requests for many partitions to one broker, using a fetch session, and splits the
+//! responses into CRC-checked record batches. It does not decode the records.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub struct Fetcher {
     connection: Option<Connection>,
     session: FetchSession,
     has_no_session: bool,
-    /// The pauses of the connection that `take_throttled` has returned.
+    /// The connection's throttle time that `take_throttled` has already returned.
     throttled: Duration,
     received_bytes: usize,
 }
@@ -50,7 +50,7 @@ pub struct Fetched {
     pub aborted: Vec<(ProducerId, i64)>,
     /// Whole batches in log order, CRC checked.
     pub batches: Vec<RawBatch>,
-    /// The error of the bytes behind these batches, if they are no valid batch.
+    /// The error, if the bytes after these batches are not a valid batch.
     pub fault: Option<BatchError>,
 }
 
@@ -75,7 +75,7 @@ pub enum FetchError {
         #[source]
         source: ConnectError,
     },
-    /// The broker did not answer.
+    /// The broker did not respond.
     #[error("broker {broker} did not respond to Fetch")]
     Request {
         /// The broker.
@@ -84,7 +84,7 @@ pub enum FetchError {
         #[source]
         source: RequestError,
     },
-    /// The broker refuses the whole request.
+    /// The broker rejected the whole request.
     #[error("broker {broker} rejected Fetch with {code}")]
     Refused {
         /// The broker.
@@ -125,21 +125,21 @@ impl Fetcher {
         self.session.renew();
     }
 
-    /// The pauses that the broker has asked for since the last call.
+    /// The throttle time that the broker has imposed since the last call.
     pub fn take_throttled(&mut self) -> Duration {
         let connection = self.connection.as_ref();
         let total = connection.map_or(Duration::ZERO, |connection| connection.throttling().total);
         total.saturating_sub(std::mem::replace(&mut self.throttled, total))
     }
 
-    /// The bytes of records in the last response, with the batches that the broker has cut off. Its
-    /// whole batches keep them all in memory.
+    /// The bytes of records in the last response, including partial batches. The complete batches
+    /// keep all of these bytes in memory.
     #[doc(hidden)]
     pub fn received_bytes(&self) -> usize {
         self.received_bytes
     }
 
-    /// The time of the first request on the present connection.
+    /// The duration of the first request on the current connection.
     pub fn round_trip(&self) -> Option<Duration> {
         self.connection.as_ref().map(Connection::round_trip)
     }

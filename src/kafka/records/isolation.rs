@@ -1,4 +1,5 @@
-//! Kafka's `isolation.level`. Must not know how a log is read.
+//! Kafka's `isolation.level` as a type: whether a read includes the records of open and aborted
+//! transactions.
 
 /// Which records of transactions a read returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

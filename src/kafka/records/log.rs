@@ -1,4 +1,5 @@
-//! The log of a partition at one cluster, as a value that opens readers. Must not keep a position.
+//! `Log` identifies one partition on one cluster, and opens readers for ranges of its offsets. It
+//! also has helpers that find out who wrote a batch: truemirror or a client application.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// A log with the usual limits, on the lane of comparisons.
+    /// A log with the default limits, read over the connections that are used for comparing logs.
     pub fn new(cluster: &Cluster, partition: &TopicPartition, topic_id: TopicId) -> Self {
         Self {
             cluster: cluster.clone(),
@@ -38,7 +39,7 @@ impl Log {
         self
     }
 
-    /// Sets the time limit of each batch, with all retries.
+    /// Sets the time limit for each batch, including all retries.
     pub fn with_patience(mut self, patience: Duration) -> Self {
         self.options.patience = patience;
         self
@@ -57,8 +58,8 @@ impl Log {
         VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options)
     }
 
-    /// The batch at `offset` with the record there, also of an open or aborted transaction. `None`
-    /// for a hole.
+    /// The batch and the record at `offset`, even if it belongs to an open or aborted transaction.
+    /// `None` if there is no record at that offset.
     pub async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
         let reader = self.read(
             offset..offset.saturating_add(1),
@@ -67,10 +68,10 @@ impl Log {
         reader.sparing().next().await
     }
 
-    /// True if a client has written the batch at `offset`, or the first batch that the log still
-    /// has behind it. A log that has lost all these batches counts as written by a client. The
-    /// marker of a client's transaction does not count: a coordinator writes it, also long after
-    /// the client has gone. The first batch behind such markers decides then.
+    /// True if a client has written the batch at `offset`, or the first batch after it that the log
+    /// still has. If all of these batches have been deleted, a client is assumed. The marker of a
+    /// client's transaction does not count, because the coordinator may write it long after the
+    /// client has gone. In that case, the first batch after such markers decides.
     pub async fn is_of_client(&self, offset: i64) -> Result<bool, ReadError> {
         let batch = match self.batch_at(offset).await {
             Err(ReadError::OutOfRange {
@@ -97,8 +98,8 @@ impl Log {
         let timeout = self.options.request_timeout;
         let kinds = [OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::Compare, timeout, kinds);
-        // Records of a client may follow the marker. If the end is unknown, they are assumed,
-        // because that answer keeps the topic.
+        // A client's records may follow the marker. If the end is unknown, assume that they do,
+        // because that result keeps the topic.
         let Ok([end]) = ends.of(&self.partition).await else {
             return Ok(true);
         };
@@ -106,7 +107,7 @@ impl Log {
         Ok(writer.is_some_and(|id| !is_of_truemirror(id)))
     }
 
-    /// The producer of the first batch in `range` that is no control batch.
+    /// The producer of the first batch in `range` that is not a control batch.
     pub async fn first_writer(&self, range: Range<i64>) -> Result<Option<ProducerId>, ReadError> {
         let mut reader = self.read(range, IsolationLevel::ReadUncommitted).sparing();
         while let Some(batch) = reader.next().await? {

@@ -1,4 +1,6 @@
-//! Reads and appends the records of logs. Must not compare logs.
+//! Reading and writing records: fetchers for the data path, readers for offset ranges, the producer
+//! for the state topic, and a transactional producer. Comparing logs is the job of the `verify`
+//! crate.
 
 pub mod append;
 pub mod cleaner;

@@ -1,4 +1,5 @@
-//! The errors of reading a range of a log, and which of them are retriable. Must not wait or retry.
+//! The errors of reading a range of offsets from a partition. `ReadError` is final.
+//! `TransientError` is retriable, and the reader retries it until its time limit.
 
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ pub enum ReadError {
         #[source]
         last: Box<TransientError>,
     },
-    /// The broker refuses, and would refuse again.
+    /// The broker returned a non-retriable error.
     #[error("{partition}: the broker rejected a fetch at offset {position}: {code}")]
     Refused {
         /// The partition.
@@ -74,7 +75,7 @@ pub enum ReadError {
         /// The partition.
         partition: TopicPartition,
     },
-    /// The bytes of a batch are not valid, also after another request.
+    /// The bytes of a batch are invalid, even after fetching them again.
     #[error("{partition}: a batch cannot be read")]
     Batch {
         /// The partition.
@@ -102,7 +103,7 @@ pub enum ReadError {
     },
 }
 
-/// An error that is retriable: the next try may succeed.
+/// A retriable error: the next attempt may succeed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransientError {
@@ -112,7 +113,7 @@ pub enum TransientError {
     /// The leader cannot be reached.
     #[error("cannot reach the leader")]
     Connect(#[source] ConnectError),
-    /// The leader does not answer.
+    /// The leader does not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// Metadata cannot be read.
@@ -121,15 +122,15 @@ pub enum TransientError {
     /// Metadata did not arrive in time.
     #[error("the cluster reports no leader for the partition")]
     MetadataLate,
-    /// The broker answered with a retriable error.
+    /// The broker responded with a retriable error.
     #[error("{0}")]
     Refused(ErrorCode),
     /// The response does not contain the partition. Brokers send such responses when they throttle
     /// us.
     #[error("the broker's response does not contain the partition")]
     LeftOut,
-    /// The log has records there, but the responses hold none. The broker's tiered storage may be
-    /// late.
+    /// The log has records there, but the responses contain none. The broker's tiered storage may
+    /// be slow.
     #[error("the broker has offsets up to {watermark}, but returns no further batch")]
     NoBatch {
         /// The last stable offset (read_committed) or the high watermark.

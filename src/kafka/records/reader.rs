@@ -1,11 +1,10 @@
-//! Reads the records that a consumer would see in a range of one partition, batch by batch, with
-//! the producer of each batch. Must not decide whether two logs are equal, nor hold more than one
-//! response.
+//! Reads the records that a consumer would see in an offset range of one partition, batch by batch,
+//! with the producer of each batch. It holds only one Fetch response in memory at a time.
 //!
-//! `CompletedFetch` of Kafka's consumer defines which records a read_committed consumer sees. A
-//! response without a batch does not prove that the log has none: a broker with late tiered storage
-//! sends such a response, without an error. Only a batch that begins behind an offset proves that
-//! the log has nothing at this offset.
+//! It follows `CompletedFetch` in Kafka's consumer for which records a read_committed consumer
+//! sees. A response without a batch does not prove that the log has none: a broker with slow tiered
+//! storage sends such a response without an error. Only a batch that begins after an offset proves
+//! that the log has nothing at that offset (a *hole*).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,8 +35,8 @@ pub use crate::records::read_error::{ReadError, TransientError};
 /// How long a broker may wait with its response until the log has grown.
 const LONG_POLL: Duration = Duration::from_millis(500);
 
-/// How many responses in a row may bring no progress before the reader gives up. Such responses are
-/// damaged, cut off or about other offsets.
+/// The number of consecutive responses without progress after which the reader gives up. Such
+/// responses are corrupt, truncated or about other offsets.
 const FRUITLESS_RESPONSES: u32 = 4;
 
 /// The size of the first response of a [sparing](VisibleReader::sparing) reader, in bytes.
@@ -77,8 +76,8 @@ pub struct ReadOptions {
     pub fetch_bytes: i32,
     /// The time limit of a response, without the time that the broker may wait.
     pub request_timeout: Duration,
-    /// The time limit of one batch in all, with leader changes, lost connections and waits for the
-    /// watermark.
+    /// The total time limit for one batch, including leader changes, lost connections and waiting
+    /// for the watermark.
     pub patience: Duration,
     /// True to read up to the last stable offset, without aborted transactions. False to read up to
     /// the high watermark, with them.
@@ -135,7 +134,7 @@ pub struct VisibleReader {
     /// The size of a response unless a batch is larger. It doubles with each response, up to the
     /// size in the options.
     usual_bytes: i32,
-    /// The number of responses in a row that have brought no progress.
+    /// The number of consecutive responses without progress.
     fruitless_responses: u32,
     /// The broker to read from; `None` for the leader.
     replica: Option<BrokerId>,
@@ -170,8 +169,8 @@ impl VisibleReader {
         self.expecting(0)
     }
 
-    /// Begins with a response for a range of about so many bytes. A broker fills a larger response
-    /// with batches behind the range.
+    /// Starts with a response size for a range of about this many bytes. A broker would fill a
+    /// larger response with batches after the range.
     pub fn expecting(mut self, bytes: usize) -> Self {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
         self.usual_bytes = self.usual_bytes.min(bytes.saturating_add(SPARING_BYTES));
@@ -179,7 +178,7 @@ impl VisibleReader {
         self
     }
 
-    /// Reads the replica of this broker, also if it is a follower (KIP-392).
+    /// Reads the replica on this broker, even if it is a follower (KIP-392).
     pub fn of_replica(mut self, broker: BrokerId) -> Self {
         self.replica = Some(broker);
         self
@@ -190,7 +189,7 @@ impl VisibleReader {
         self.position
     }
 
-    /// Returns the next batch of the range, also one without visible records, and `None` at the end
+    /// Returns the next batch of the range, even one without visible records, and `None` at the end
     /// of the range. Skips holes.
     ///
     /// Cancel safe: a dropped call loses nothing. After an error the next call continues at the
@@ -231,7 +230,7 @@ impl VisibleReader {
         Ok(None)
     }
 
-    /// A wrong checksum may be damage on the way, so the batch is requested again a few times.
+    /// A wrong checksum may be corruption in transit, so the batch is requested again a few times.
     fn drop_invalid_response(&mut self, source: BatchError) -> Result<(), ReadError> {
         self.fetched = None;
         self.fruitless_responses = self.fruitless_responses.saturating_add(1);
@@ -278,7 +277,7 @@ impl VisibleReader {
         Ok(())
     }
 
-    /// Moves the position behind a batch, and returns its part in the range; `None` if it has none.
+    /// Moves the position past a batch, and returns the part of it that is in the range, if any.
     fn visible_part(&mut self, batch: &RawBatch) -> Result<Option<VisibleBatch>, RecordsError> {
         let header = batch.header;
         let Some(fetched) = &mut self.fetched else {
@@ -293,7 +292,7 @@ impl VisibleReader {
             None
         };
 
-        // `Aborted` must see every marker, also one in front of the position.
+        // `Aborted` must see every marker, even one before the position.
         let ends_aborted = self.options.read_committed && aborts == Some(true);
         let is_hidden = fetched.aborted.hides(&header, ends_aborted);
 
@@ -333,13 +332,13 @@ impl VisibleReader {
         }))
     }
 
-    /// Gets a response with batches; `None` if the next batch of the log begins behind the range.
+    /// Gets a response with batches. `None` if the next batch of the log begins after the range.
     #[truemirror_host::boxed]
     async fn fetch(&self, deadline: Instant) -> Result<Option<FetchedBatches>, ReadError> {
         let backoff = Backoff::default();
         let mut failures = 0;
         let mut wait = Duration::ZERO;
-        // A batch behind the range proves that the rest of the range is a hole. If that batch
+        // A batch after the range proves that the rest of the range is a hole. If that batch
         // belongs to an open transaction, only a request without read_committed returns it.
         let mut reads_behind = false;
 
@@ -380,7 +379,8 @@ impl VisibleReader {
             }
 
             if !wait.is_zero() {
-                // Some brokers answer at once instead of waiting. This pause prevents a tight loop.
+                // Some brokers respond immediately instead of waiting. This pause prevents a tight
+                // loop.
                 sleep_until((sent_at + backoff.first).min(deadline)).await;
             }
             wait = LONG_POLL.min(time_left);
@@ -542,7 +542,8 @@ impl VisibleReader {
         }
     }
 
-    /// Requests the ends of the log, which the refusal of an offset does not contain.
+    /// Requests the start and end of the log, which an OFFSET_OUT_OF_RANGE response does not
+    /// contain.
     async fn out_of_range(&self, broker: BrokerId, epoch: LeaderEpoch) -> AttemptError {
         let lane = self.options.lane;
         let limit = self.options.request_timeout;

@@ -1,5 +1,5 @@
-//! Reads the batches of one replica as they lie in its log, also at a follower (KIP-392). Must not
-//! decode their records, nor retry.
+//! Reads the raw batches of one specific replica, which may be a follower (KIP-392). It does not
+//! decode their records, and retries are up to the caller.
 
 use std::time::Duration;
 
@@ -54,9 +54,9 @@ pub struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    /// The next batches from `offset` on, and the offset at which to go on, which is always higher.
-    /// Offsets below the log start have no batches. A response without a batch proves nothing, so
-    /// it is an error.
+    /// The next batches from `offset` on, and the offset at which to continue, which is always
+    /// higher. Offsets below the log start have no batches. A response without a batch proves
+    /// nothing, so it is an error.
     #[truemirror_host::boxed]
     pub async fn read(&self, offset: i64) -> Result<(Vec<RawBatch>, i64), ReplicaError> {
         let no_batch = |cause| ReplicaError::NoBatch {
@@ -118,7 +118,7 @@ impl Replica<'_> {
         outcome
     }
 
-    /// The start of the log at the leader, if the leader tells it.
+    /// The log start offset on the leader, if the leader reports it.
     async fn log_start(&self) -> Option<i64> {
         let request = logs(self.cluster, [self.partition.clone()], self.timeout);
         let (logs, _) = Box::pin(request).await;

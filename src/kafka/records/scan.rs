@@ -1,5 +1,6 @@
-//! Searches a log for a batch that a restricted destination cannot take. Each search reads up to
-//! its first hit. Must not limit the time: callers do.
+//! Scans a log for things that a restricted destination cannot reproduce: offsets without a record,
+//! and batches above a size limit. Each scan stops at its first hit. The caller sets the time
+//! limit.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Reads the last batches of a log, up to a limit of bytes. Must not compare logs.
+//! Reads the *tail* of a log: a window of its last offsets, limited to about 1 MiB. Comparing the
+//! tails of two logs is a cheap way to check that they match, for example before mirroring resumes.
 
 use std::ops::Range;
 
@@ -12,8 +13,8 @@ use crate::records::reader::{ReadError, VisibleBatch, VisibleReader};
 /// size.
 const TAIL_BYTES: usize = 1 << 20;
 
-/// The windows of [`tail`], in offsets. A start reads a window of every partition, so the usual
-/// window is small.
+/// The window sizes of [`tail`], in offsets. At startup a window of every partition is read, so the
+/// usual one is small.
 const USUAL_OFFSETS: i64 = 100;
 const LONG_OFFSETS: i64 = 1_000;
 const SHORT_OFFSETS: i64 = 10;
@@ -101,9 +102,9 @@ async fn read_last(
     }
 }
 
-/// The first offset that a comparison needs of a range that two logs have from an earlier copy. The
-/// last batch with records proves the common beginning. Transactions are compared too, because a
-/// stop leaves open transactions out.
+/// The first offset that has to be compared, in a range that two logs share from earlier mirroring.
+/// The last batch with records is enough to prove the common history. Transactions are compared
+/// too, because a switch or failover leaves out open transactions.
 ///
 /// # Errors
 /// See [`ReadError`].

@@ -1,4 +1,5 @@
-//! A transactional producer with one request at a time. Must not choose or split batches.
+//! A minimal transactional producer that sends one request at a time. The caller decides which
+//! records form a batch.
 //!
 //! It speaks the first version of the transaction protocol, which all brokers know: the client adds
 //! each partition, and the epoch stays the same from one transaction to the next.
@@ -40,9 +41,10 @@ use crate::offsets::{broker_message, broker_timeout_ms};
 /// `FindCoordinatorRequest.CoordinatorType.TRANSACTION`.
 const TRANSACTION: i8 = 1;
 
-/// The coordinator aborts the transaction of a killed producer after this time. Until then
-/// read_committed consumers of its partitions wait. Without a further permission, only a refusal
-/// shows `transaction.max.timeout.ms`, so the producer takes the first value that is accepted.
+/// The coordinator aborts the transaction of a killed producer after this time. Until then,
+/// read_committed consumers of its partitions wait. Without an extra permission,
+/// `transaction.max.timeout.ms` can only be discovered through a rejection, so the producer uses
+/// the first value that is accepted.
 const TRANSACTION_TIMEOUTS_MS: [u16; 6] = [30_000, 20_000, 10_000, 5_000, 2_000, 1_000];
 
 /// The time limit of a request with all its retries.
@@ -51,7 +53,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Why a step of a transaction has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProducerError {
-    /// The log does not have the batch. Only after this error the transaction can go on.
+    /// The batch is not in the log. This is the only error after which the transaction can
+    /// continue.
     #[error("{code}{}", broker_message(message.as_deref()))]
     BatchRefused {
         code: ErrorCode,
@@ -95,8 +98,8 @@ pub struct TransactionalProducer {
 }
 
 impl TransactionalProducer {
-    /// Takes the id from every earlier producer. When this returns, the last transaction of the id
-    /// has its markers in all partitions.
+    /// Initializes the transactional ID, which fences all earlier producers. When this returns, the
+    /// last transaction of the ID has its markers in all partitions.
     #[boxed]
     pub async fn take(
         cluster: &Cluster,
@@ -149,8 +152,8 @@ impl TransactionalProducer {
         self.transaction_timeout
     }
 
-    /// True if a quota would hold up the next batch of the open transaction, maybe for longer than
-    /// its timeout.
+    /// True if a quota would delay the next batch of the open transaction, possibly beyond its
+    /// timeout.
     pub fn is_stalled(&self) -> bool {
         !self.added.is_empty() && self.cluster.throttled_until().is_some()
     }
@@ -167,7 +170,7 @@ impl TransactionalProducer {
         if self.added.is_empty()
             && let Some(until) = self.cluster.throttled_until()
         {
-            // The pause of a quota passes between two transactions.
+            // Wait out the throttling between two transactions.
             sleep_until(until).await;
         }
         self.add(partition).await?;
@@ -202,7 +205,7 @@ impl TransactionalProducer {
             return Ok(response.base_offset);
         }
 
-        // The refusal of a repetition does not prove that the log lacks the batch.
+        // The rejection of a retry does not prove that the batch is missing from the log.
         if sendings.into_inner() > 1 {
             let api = ProduceRequest::NAME;
             return Err(ProducerError::Refused { api, code });
@@ -211,7 +214,7 @@ impl TransactionalProducer {
         Err(ProducerError::BatchRefused { code, message })
     }
 
-    /// After an error the transaction may be committed or not.
+    /// After an error, the transaction may or may not be committed.
     #[boxed]
     pub async fn commit(&mut self) -> Result<(), ProducerError> {
         self.end(EndTxnRequest::default().with_committed(true))
@@ -275,7 +278,7 @@ impl TransactionalProducer {
         Ok(())
     }
 
-    /// One attempt. The response accepts or refuses the batch.
+    /// One attempt. The response accepts or rejects the batch.
     async fn produce(
         &self,
         partition: &TopicPartition,
@@ -300,8 +303,8 @@ impl TransactionalProducer {
     ) -> Result<PartitionProduceResponse, Failure> {
         let leader = self.cluster.leader(partition);
         let (leader, _) = leader.ok_or(Failure::Code(ErrorCode::LEADER_NOT_AVAILABLE))?;
-        // A quota pauses a connection. The second partition of a transaction has another one, so
-        // that its batch does not keep the transaction open.
+        // A quota throttles each connection separately. The second partition of a transaction uses
+        // another connection, so that its batch does not keep the transaction open.
         let lane = Lane::Produce(u16::from(self.added.len() > 1));
         let connection = self.cluster.broker(leader, lane).await?;
 
@@ -337,8 +340,8 @@ impl TransactionalProducer {
     }
 }
 
-/// Sends a request to the coordinator of a transactional id, until `code_of` its response is no
-/// error.
+/// Sends a request to the coordinator of a transactional ID, and retries until `code_of` its
+/// response is not an error.
 async fn call_coordinator<R: Request>(
     cluster: &Cluster,
     transactional_id: &Arc<str>,

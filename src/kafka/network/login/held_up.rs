@@ -1,5 +1,6 @@
-//! Remembers the last login that waits for its ticket or token, or that has failed, at a broker
-//! that has answered. Must not log in.
+//! Remembers the last SASL authentication that is stuck waiting for its ticket or token, or that
+//! has failed, on a broker that had responded. This shows that the cluster is alive, so that an
+//! authentication problem is not mistaken for an outage.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -7,17 +8,17 @@ use tokio::time::Instant;
 
 use crate::network::sign_of_life::SignOfLife;
 
-/// A login that has not succeeded, although its broker lives.
+/// An authentication attempt that has not succeeded, although its broker is alive.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldUpLogin {
     pub(crate) broker: String,
-    /// When the broker named its versions.
+    /// When the broker responded to ApiVersions.
     pub(crate) answered_at: Instant,
-    /// The error of the login, or for whom it waits.
+    /// The authentication error, or what the attempt is waiting for.
     pub(crate) cause: String,
 }
 
-/// The logins of one cluster that were held up.
+/// The stuck or failed authentication attempts for one cluster.
 #[derive(Debug, Default)]
 pub(crate) struct HeldUpLogins {
     last: Mutex<Option<HeldUpLogin>>,
@@ -25,9 +26,9 @@ pub(crate) struct HeldUpLogins {
 }
 
 impl HeldUpLogins {
-    /// Only a login shows the id of a cluster, so the broker may belong to another one. Its
-    /// answer still counts as a sign of life, because a stop gives up the last records of a source
-    /// that it takes for dead.
+    /// A broker reveals its cluster ID only after authentication, so this one could belong to
+    /// another cluster. Its response still counts as a sign of life, because a failover abandons
+    /// the last records of a source that it considers dead.
     pub(super) fn note(&self, login: HeldUpLogin) {
         self.sign_of_life.note(login.answered_at);
         *self.lock() = Some(login);
@@ -37,7 +38,7 @@ impl HeldUpLogins {
         *self.lock() = None;
     }
 
-    /// `None` if a login has succeeded since.
+    /// `None` if an authentication has succeeded since.
     pub(crate) fn last(&self) -> Option<HeldUpLogin> {
         self.lock().clone()
     }

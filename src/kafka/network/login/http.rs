@@ -1,5 +1,5 @@
-//! The forms and errors of requests to an endpoint that gives tokens or credentials. Must not know
-//! the content of requests and responses.
+//! Shared helpers for HTTP requests to endpoints that issue tokens or credentials: form encoding,
+//! and the conversion of HTTP failures into `TokenError`.
 
 use std::time::Duration;
 
@@ -36,12 +36,12 @@ impl From<HttpError> for TokenError {
 }
 
 impl HttpResponse {
-    /// The body as text. Empty if it is no UTF-8.
+    /// The body as text. Empty if it is not UTF-8.
     pub(super) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap_or_default().trim()
     }
 
-    /// The error for a status that is no success. `words` follow the status.
+    /// The error for an unsuccessful status. `words` is appended after the status.
     pub(super) fn refusal(&self, words: String) -> TokenError {
         TokenError::Refused {
             endpoint: self.endpoint.clone(),
@@ -77,7 +77,7 @@ pub(super) fn form(fields: &[(&str, &str)]) -> Zeroizing<String> {
     text
 }
 
-/// Writes all but the unreserved characters of RFC 3986 with percent signs.
+/// Percent-encodes everything except the unreserved characters of RFC 3986.
 pub(super) fn encoded(text: &str) -> Zeroizing<String> {
     use std::fmt::Write as _;
     let mut encoded = String::with_capacity(text.len().saturating_mul(3));
@@ -98,13 +98,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_written_as_forms_have_them() {
+    fn form_values_are_percent_encoded() {
         assert_eq!(*encoded("a b&c=ü~"), "a%20b%26c%3D%C3%BC~");
         assert_eq!(*form(&[("a", "1/2"), ("b", "")]), "a=1%2F2&b=");
     }
 
     #[test]
-    fn a_wrong_url_is_quoted_without_its_query() {
+    fn an_invalid_url_is_quoted_without_its_query() {
         let error = TokenError::from(parse_url("ftp://idp/token?secret=1").unwrap_err());
         let wanted = "\"ftp://idp/token\" is not a token endpoint URL";
         assert_eq!(error.to_string(), wanted);

@@ -1,5 +1,6 @@
-//! Lists the certificates and secrets of a client, and reads them as its first connection would.
-//! Must not use the network, nor run a token command.
+//! Checks a client's certificates, secrets and keytab without connecting, by reading them as its
+//! first connection would. This finds local problems, such as a missing file, early. It uses no
+//! network, and does not run a token command.
 
 use std::env;
 use std::os::unix::fs::PermissionsExt;
@@ -14,8 +15,8 @@ pub use super::kerberos::enctypes_fault;
 /// The bits of a mode that let the owner, the group or others run a file.
 const EXECUTABLE: u32 = 0o111;
 
-/// Why no connection with these settings can succeed, whatever a server says. Blocks while the file
-/// system does.
+/// The local problems that would make every connection with these settings fail. Uses blocking file
+/// I/O.
 pub fn local_faults(security: &Security) -> Vec<FileError> {
     inputs(security).iter().filter_map(Input::fault).collect()
 }

@@ -1,6 +1,6 @@
-//! Logs in at brokers with SASL over an open connection. Reads the secret anew at each login, and
-//! renews the login before the session ends (KIP-368). Waits after a refusal, so that no account is
-//! locked. Must not make connections.
+//! SASL authentication (a *login*) on an open broker connection, with PLAIN, SCRAM, OAUTHBEARER or
+//! GSSAPI. It rereads the secret for each attempt, and re-authenticates before the session ends
+//! (KIP-368). After a rejection it backs off, so that the account is not locked.
 //!
 //! A new mechanism gets a branch in `Exchange::prove`, its messages in [`truemirror_wire::sasl`],
 //! and its keys in `config/security.rs`.
@@ -42,33 +42,35 @@ use crate::network::connection::{Connection, LostReason, RequestError, WeakConne
 pub use crate::network::errors::LoginError;
 use crate::record_format::printable;
 
-/// How long a login waits for another one that tries the same new secret. Only one connection at a
-/// time tries a secret that no broker has accepted yet. The wait has a limit, so that a broker that
-/// does not answer delays only its own logins.
+/// How long an attempt waits for another one that is trying the same new secret. Only one
+/// connection at a time tries a secret that no broker has accepted yet. The wait is limited, so
+/// that an unresponsive broker delays only its own connections.
 const FIRST_LOGIN_LIMIT: Duration = Duration::from_secs(2);
 
-/// A login that waits longer for its secret counts as held up.
+/// An attempt that waits longer than this for its secret is recorded as stuck.
 const SLOW_SECRET: Duration = Duration::from_millis(250);
 
-/// Brokers refuse to renew a login within a second (`SaslServerAuthenticator`,
+/// Brokers reject re-authentication within a second (`SaslServerAuthenticator`,
 /// MIN_REAUTH_INTERVAL_ONE_SECOND_NANOS).
 const SOONEST_RENEWAL: Duration = Duration::from_millis(1_100);
 
-/// The part of a session between two tries to get the secret for the next login.
+/// The fraction of a session's lifetime between two attempts to get the secret for
+/// re-authentication.
 const RETRY_SHARE: f64 = 0.05;
 
 /// The user name in errors if the token is from a command, a file or a cloud: we do not know its
 /// subject.
 const SUBJECT: &str = "the token's subject";
 
-/// The most characters of a broker's message that are shown.
+/// The maximum number of characters to show of a broker's message.
 const SHOWN_CHARS: usize = 200;
 
-/// How to log in at the brokers of one cluster. All connections to the cluster share this value.
+/// How to authenticate to the brokers of one cluster. All connections to the cluster share this
+/// value.
 pub struct Login {
     method: Method,
     refusals: Mutex<Refusals>,
-    /// The login that has this lock tries a secret that no broker has accepted yet.
+    /// Held while trying a secret that no broker has accepted yet.
     first_login: tokio::sync::Mutex<()>,
     pub(crate) held_up: HeldUpLogins,
 }
@@ -79,7 +81,7 @@ enum Method {
     Kerberos(Box<Kerberos>),
 }
 
-/// A login with a password or a token.
+/// Authentication with a password or a token.
 struct SecretLogin {
     mechanism: Mechanism,
     user: String,
@@ -91,7 +93,7 @@ struct SecretLogin {
 /// The source of the secret.
 enum Secrets {
     /// A password or a token in a file or an environment variable, which another program may
-    /// change. Read anew at each login.
+    /// change. It is reread for each attempt.
     Stored(SecretSource),
     Token(Box<TokenSource>),
 }
@@ -149,8 +151,8 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Takes the settings of the configuration. Reads no file before the first login. `timeout` is
-    /// the time limit of a request for a token.
+    /// Takes the settings from the configuration. Reads no file before the first attempt. `timeout`
+    /// is the time limit for a token request.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
         let password =
             |mechanism, login| Method::Secret(SecretLogin::with_password(mechanism, login));
@@ -191,8 +193,8 @@ impl Login {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Logs in with this secret. Each request has the time limit `timeout`. Returns how long the
-    /// session lasts, if it has an end.
+    /// Authenticates with this secret. Each request has the time limit `timeout`. Returns the
+    /// session lifetime, if it is limited.
     async fn log_in(
         &self,
         connection: &Connection,
@@ -205,8 +207,9 @@ impl Login {
             return Err(paused);
         }
 
-        // One connection at a time tries a secret that no broker has accepted yet, so that a wrong
-        // secret costs one refusal. The login before this one may have decided the question.
+        // Only one connection at a time tries a secret that no broker has accepted yet, so that a
+        // wrong secret causes only one rejection. After the wait, the previous attempt may have
+        // settled the question.
         let mut first_login = None;
         if !self.refusals().is_accepted(&key) {
             first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
@@ -238,8 +241,8 @@ impl Login {
         outcome
     }
 
-    /// The key of the secret in the memory of refusals. Each request for a token gives a new token,
-    /// so all tokens have the empty key, and so do Kerberos tickets.
+    /// The key under which rejections of this secret are tracked. Each token request yields a new
+    /// token, so all tokens share the empty key, and so do Kerberos tickets.
     fn refusal_key(&self, secret: &Secret) -> Secret {
         match self.secrets() {
             Some(Secrets::Stored(_)) => secret.clone(),
@@ -247,14 +250,14 @@ impl Login {
         }
     }
 
-    /// The error for a login that must wait after a refusal.
+    /// The error for an attempt that must back off after a rejection.
     fn paused(&self, broker: &str, key: &Secret) -> Option<LoginError> {
         let pause = self.refusals().pause(broker, key, Instant::now());
         pause.map(|(pause, last)| LoginError::Paused { pause, last })
     }
 
-    /// Gets what the next login at `broker` needs. Kerberos keeps its ticket itself, so its secret
-    /// is empty.
+    /// Gets what the next attempt on `broker` needs. Kerberos caches its ticket itself, so its
+    /// secret is empty.
     async fn secret(&self, broker: &str) -> Result<Secret, LoginError> {
         match &self.method {
             Method::Secret(login) => login.secret(broker).await,
@@ -265,7 +268,7 @@ impl Login {
         }
     }
 
-    /// Who gives the secret, in words.
+    /// Describes where the secret comes from.
     fn secret_origin(&self) -> String {
         match &self.method {
             Method::Kerberos(kerberos) => kerberos.kdcs_in_words(),
@@ -276,8 +279,9 @@ impl Login {
         }
     }
 
-    /// Logs in at a broker that has just named its versions. A slow or failed login is noted, so
-    /// that nobody takes the cluster for silent. Returns how long the session lasts.
+    /// Authenticates to a broker that has just responded to ApiVersions. A slow or failed attempt
+    /// is recorded, so that the cluster is not mistaken for unreachable. Returns the session
+    /// lifetime.
     async fn begin_session(
         &self,
         connection: &Connection,
@@ -293,8 +297,8 @@ impl Login {
             });
         };
 
-        // Many callers give up before a KDC or a token endpoint has had its time, so the wait is
-        // noted before its end.
+        // Many callers give up before a KDC or a token endpoint times out, so record the wait while
+        // it is still in progress.
         let mut getting_secret = pin!(self.secret(broker));
         let secret = match tokio::time::timeout(SLOW_SECRET, &mut getting_secret).await {
             Ok(secret) => secret,
@@ -348,7 +352,7 @@ impl Login {
         };
         let response = match connection.call_for_login(&request, timeout).await {
             Ok(response) => response,
-            // A listener of truemirror that asks for no login does not support SaslHandshake.
+            // A truemirror listener that requires no authentication does not support SaslHandshake.
             Err(RequestError::UnsupportedVersion(_)) => return Err(LoginError::NotAsked),
             Err(error) => return Err(LoginError::Request(error)),
         };
@@ -395,7 +399,7 @@ fn invalid_message(error: impl fmt::Display) -> LoginError {
     LoginError::Message(error.to_string())
 }
 
-/// A login that is in progress.
+/// A SASL exchange in progress.
 struct Exchange<'l> {
     login: &'l Login,
     connection: &'l Connection,
@@ -449,7 +453,7 @@ impl Exchange<'_> {
         let response = self.send(&first.map_err(invalid_message)?).await?;
 
         if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, token.expose()) {
-            // The broker ends the login only after one more message from us (RFC 7628, 3.2.3).
+            // The broker ends the exchange only after one more message from us (RFC 7628, 3.2.3).
             self.send(&oauthbearer::ERROR_ANSWER).await.ok();
             return Err(self.login.refused(&format!(" ({why})")));
         }
@@ -484,8 +488,8 @@ impl Exchange<'_> {
     }
 }
 
-/// Logs in on a new connection. Then renews the login before each session ends, as long as the
-/// connection has a handle.
+/// Authenticates on a new connection. Then re-authenticates before each session ends, as long as
+/// the connection has a handle.
 pub(crate) async fn log_in(
     login: &Arc<Login>,
     connection: &Connection,
@@ -499,11 +503,11 @@ pub(crate) async fn log_in(
     Ok(())
 }
 
-/// The time between a login and its renewal. `jitter` is a random number from 0 to 1, so that
-/// connections do not renew all at once.
+/// The time from an authentication to the next re-authentication. `jitter` is a random number from
+/// 0 to 1, so that connections do not all renew at once.
 ///
-/// Kafka's own clients wait for 85 to 95 % of the session. Here the renewal begins after 50 to 70
-/// %, which leaves time if a broker or a token endpoint is slow or does not answer for a moment.
+/// Kafka's own clients wait for 85 to 95% of the session. Here the renewal begins after 50 to 70%,
+/// which leaves time if a broker or a token endpoint is slow or briefly unresponsive.
 fn renewal_after(lifetime: Duration, jitter: f64) -> Duration {
     lifetime.mul_f64(0.5 + 0.2 * jitter).max(SOONEST_RENEWAL)
 }
@@ -523,8 +527,8 @@ async fn renew(
             }
             Ok(None) => return,
             Err(error) => {
-                // The deferred requests are not sent: a broker that gets another request instead of a
-                // login closes the connection.
+                // The deferred requests are not sent: a broker that receives any other request
+                // during re-authentication closes the connection.
                 connection.poison(LostReason::Login(Arc::new(error)));
                 return;
             }
@@ -533,9 +537,9 @@ async fn renew(
     }
 }
 
-/// Waits until it is time to renew a session, and gets the secret for the new login. Requests go on
-/// meanwhile, so a missing token or a pause after a refusal does not delay them. Returns `None` if
-/// the connection has ended.
+/// Waits until it is time to renew a session, and gets the secret for that. Requests continue
+/// meanwhile, so a missing token or the backoff after a rejection does not delay them. Returns
+/// `None` if the connection has ended.
 async fn next_secret(
     login: &Login,
     connection: &WeakConnection,
@@ -574,7 +578,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_is_renewed_with_time_to_spare_and_never_within_a_second() {
+    fn reauthentication_starts_with_time_to_spare_and_never_within_a_second() {
         let seconds = Duration::from_secs;
         for (lifetime, first, last) in [
             (seconds(3_600), seconds(1_800), seconds(2_520)),

@@ -1,6 +1,6 @@
-//! Gets tokens for OAUTHBEARER. An endpoint gives them for client credentials (RFC 6749, 4.4), or a
-//! cloud for the identity of this process; such a token is kept for half of its lifetime. A command
-//! prints them; it runs for each login. Must not know which brokers accept a token.
+//! Obtains and caches tokens for SASL/OAUTHBEARER. A token comes from an OAuth endpoint with client
+//! credentials (RFC 6749, 4.4), from a cloud identity, or from a command. Tokens from an endpoint
+//! or a cloud are reused for half of their lifetime, and those from a command for only two seconds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,14 +24,14 @@ use super::token_response::read_token;
 use crate::network::errors::TokenError;
 use crate::network::http::host_of;
 
-/// The pause after an endpoint did not answer, or could not give a token at the moment.
+/// The pause after an endpoint did not respond, or was temporarily unable to issue a token.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
-/// Logins within this time share the token of a command, so that the command does not run once for
-/// each connection.
+/// Connections that authenticate within this time share a command's token, so that the command does
+/// not run once for each connection.
 const COMMAND_TOKEN_REUSE: Duration = Duration::from_secs(2);
 
-/// Gets tokens and keeps them for a while.
+/// Obtains tokens and caches them.
 pub(super) struct TokenSource {
     origin: TokenSupplier,
     timeout: Duration,
@@ -65,7 +65,7 @@ enum Kept {
     Failure {
         secret: Secret,
         error: Arc<TokenError>,
-        /// How often the endpoint has refused this secret in a row.
+        /// The number of consecutive times that the endpoint has rejected this secret.
         refusals: u32,
         until: Instant,
     },
@@ -104,8 +104,8 @@ impl TokenSource {
         }
     }
 
-    /// Returns a token that is still valid for a while. Callers at the same time share one request
-    /// and its result. `broker` is the address of any broker of the cluster.
+    /// Returns a token that is still valid for a while. Concurrent callers share one request and
+    /// its result. `broker` is the address of any broker of the cluster.
     pub(super) async fn token(&self, broker: &str) -> Result<Secret, Arc<TokenError>> {
         let mut kept = self.kept.lock().await;
         let requested_at = Instant::now();
@@ -162,7 +162,7 @@ impl TokenSource {
         }
     }
 
-    /// The origin of the tokens, in words. They have no part of a URL that can hold a secret.
+    /// Describes where the tokens come from, without any part of a URL that could contain a secret.
     pub(super) fn origin_in_words(&self) -> String {
         match &self.origin {
             TokenSupplier::Endpoint(endpoint) => {
@@ -176,7 +176,7 @@ impl TokenSource {
         }
     }
 
-    /// Forgets the token after a broker refused it, so that the next call gets a new one.
+    /// Drops the token after a broker has rejected it, so that the next call gets a new one.
     pub(super) fn forget(&self) {
         if let Ok(mut kept) = self.kept.try_lock()
             && matches!(&*kept, Kept::Token { .. })
@@ -185,7 +185,7 @@ impl TokenSource {
         }
     }
 
-    /// Gets a new token. Returns until when other logins may share it.
+    /// Gets a new token, and the time until which other connections may reuse it.
     async fn obtain(
         &self,
         secret: &Secret,
@@ -210,8 +210,8 @@ impl TokenSource {
             }
         };
 
-        // A session ends with its token, so an old token leads to many renewals. Only the first
-        // half of the lifetime is used for new logins.
+        // A session ends with its token, so an old token causes frequent re-authentication. Only
+        // the first half of the lifetime is used for new sessions.
         Ok((token, requested_at + lifetime / 2))
     }
 }
@@ -224,9 +224,9 @@ impl Endpoint {
         Ok(read?)
     }
 
-    /// RFC 6749 wants id and secret URL-encoded, but Kafka's Java client sends them as they are,
-    /// and endpoints follow either. So a refusal leads to a try with the other form, which comes
-    /// first from then on if it succeeds.
+    /// RFC 6749 requires the client ID and secret to be URL-encoded, but Kafka's Java client sends
+    /// them raw, and endpoints follow either. So after a rejection the other form is tried. If it
+    /// succeeds, it is tried first from then on.
     async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
         let id = &self.client.client_id;
         let secret = secret.expose();
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_refused_secret_is_tried_in_the_other_encoding_which_then_stays() {
+    async fn a_rejected_client_secret_is_retried_in_the_other_encoding_which_is_remembered() {
         use crate::network::login::cloud::mock::{Mock, http};
         let token = (200, r#"{"access_token":"a.b.c","expires_in":60}"#);
         let mock = Mock::start(&[(401, r#"{"error":"invalid_client"}"#), token, token]).await;

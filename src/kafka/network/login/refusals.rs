@@ -1,9 +1,10 @@
-//! Remembers refused logins and spaces out the next tries, so that no broker locks the account.
-//! Must not log in.
+//! Tracks rejected SASL authentication attempts (*refusals*) and computes the backoff before the
+//! next one, so that no broker locks the account.
 //!
-//! A refusal has one of two causes. The secret may be wrong, or this one broker may have a fault:
-//! it cannot reach its directory of users, or it offers another mechanism. If other brokers accept
-//! the secret, only this broker gets a pause. If no broker accepts it, all brokers get one.
+//! A rejection has one of two causes. The secret may be wrong, or this one broker may be at fault:
+//! it cannot reach its user directory, or it offers a different mechanism. If other brokers accept
+//! the secret, only attempts on this broker are paused. If no broker accepts it, attempts on all
+//! brokers are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,13 +16,13 @@ use truemirror_security::Secret;
 use crate::network::backoff::Backoff;
 use crate::network::errors::LoginError;
 
-/// The pauses after refusals. An account that is tried more often may be locked.
+/// The backoff after rejections. An account that is tried more often may be locked.
 pub(super) const PAUSES: Backoff = Backoff {
     first: Duration::from_secs(2),
     cap: Duration::from_secs(60),
 };
 
-/// The refusals of a broker are forgotten this long after the end of its pause.
+/// A broker's rejections are forgotten this long after its pause has ended.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
@@ -33,7 +34,7 @@ struct Refused {
 }
 
 impl Refused {
-    /// The rest of the pause for this secret. Another secret has no pause, because it may be right.
+    /// The remaining pause for this secret. A different secret has none, because it may be correct.
     fn pause(&self, secret: &Secret, now: Instant) -> Option<Duration> {
         let left = self.not_before.checked_duration_since(now)?;
         (self.secret == *secret && !left.is_zero()).then_some(left)
@@ -47,18 +48,18 @@ struct Accepted {
     brokers: BTreeSet<Arc<str>>,
 }
 
-/// The refusals of the brokers of one cluster.
+/// The rejections by the brokers of one cluster.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     last_accepted: Option<Accepted>,
-    /// The refusal that counts for all brokers.
+    /// The rejection that applies to all brokers.
     for_all_brokers: Option<Refused>,
     by_broker: BTreeMap<Arc<str>, Refused>,
 }
 
 impl Refusals {
-    /// How long to wait before this secret is tried again at this broker, and the refusal that is
-    /// the reason.
+    /// How long to wait before this secret is tried again on this broker, and the rejection that
+    /// caused the wait.
     pub(super) fn pause(
         &self,
         broker: &str,
@@ -75,7 +76,7 @@ impl Refusals {
         Some((pause, Arc::clone(last)))
     }
 
-    /// True if a broker has accepted this secret, and no such broker has refused it since.
+    /// True if a broker has accepted this secret, and no such broker has rejected it since.
     pub(super) fn is_accepted(&self, secret: &Secret) -> bool {
         matches!(&self.last_accepted, Some(accepted) if accepted.secret == *secret)
     }
@@ -100,7 +101,7 @@ impl Refusals {
         }
     }
 
-    /// Notes that a broker has refused the secret. `jitter` is a random number from 0 to 1 that
+    /// Records that a broker has rejected the secret. `jitter` is a random number from 0 to 1 that
     /// spreads the pauses.
     pub(super) fn note_refused(
         &mut self,
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_secret_waits_at_every_broker_and_another_one_does_not() {
+    fn a_wrong_secret_is_paused_on_all_brokers_but_a_new_secret_is_not() {
         let now = Instant::now();
         let wrong = secret("wrong");
         let mut refusals = Refusals::default();
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_refuses_an_accepted_secret_pauses_alone() {
+    fn only_the_broker_that_rejects_a_secret_accepted_elsewhere_is_paused() {
         let now = Instant::now();
         let right = secret("right");
         let mut refusals = Refusals::default();
@@ -188,15 +189,15 @@ mod tests {
         assert!(refusals.pause("b:1", &right, now).is_some());
         assert!(refusals.pause("a:1", &right, now).is_none());
         assert!(refusals.pause("c:1", &right, now).is_none());
-        // A broker that accepted the secret refuses it now: the password may have been changed at
-        // all brokers.
+        // A broker that accepted the secret now rejects it, so the password may have been changed
+        // on all brokers.
         refusals.note_refused("a:1", &right, &refusal(), now, 0.0);
         assert!(!refusals.is_accepted(&right));
         assert!(refusals.pause("c:1", &right, now).is_some());
     }
 
     #[test]
-    fn a_broker_without_logins_proves_nothing_about_the_secret() {
+    fn a_broker_without_sasl_does_not_pause_authentication_to_other_brokers() {
         let now = Instant::now();
         let untried = secret("untried");
         let mut refusals = Refusals::default();

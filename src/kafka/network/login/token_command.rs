@@ -1,6 +1,5 @@
-//! Runs a command that prints a token for OAUTHBEARER, such as the programs of cloud providers.
-//! Must not keep the token, nor decide when a token is needed. The caller sets the deadline:
-//! dropping the future kills the command.
+//! Runs the configured command that prints a token for SASL/OAUTHBEARER, such as a cloud provider's
+//! CLI. The caller sets the deadline: dropping the future kills the command.
 
 use std::process::Stdio;
 
@@ -14,10 +13,10 @@ use crate::record_format::printable;
 /// The largest output that is accepted.
 const LARGEST_TOKEN_BYTES: usize = 64 * 1024;
 
-/// The most bytes of the command's standard error that are read.
+/// The maximum number of bytes to read of the command's standard error.
 const ERROR_BYTES: usize = 4 * 1024;
 
-/// The most characters of the command's standard error that are shown.
+/// The maximum number of characters to show of the command's standard error.
 const ERROR_CHARS: usize = 400;
 
 /// Runs the command without a shell. Returns its output without the line break at the end.
@@ -77,7 +76,7 @@ pub(super) async fn run(command: &[String]) -> Result<Secret, String> {
 
 /// Reads at most `most` bytes of a stream.
 async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize) -> Zeroizing<Vec<u8>> {
-    // Reserves all memory first: a buffer that grows would leave a copy of the token behind.
+    // Reserve all memory first: a growing buffer would leave a copy of the token in memory.
     let mut bytes = Zeroizing::new(Vec::with_capacity(most));
     let mut limited = stream.take(u64::try_from(most).unwrap_or(u64::MAX));
     // If the reading fails, the token is incomplete. The command's exit code or the broker reports
@@ -91,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_command_prints_a_token_or_the_error_says_why_not() {
+    async fn returns_the_printed_token_or_an_error_that_says_why_there_is_none() {
         for (script, wanted) in [
             ("echo a.b.c", Ok("a.b.c")),
             ("echo chatty >&2; printf a.b.c", Ok("a.b.c")),

@@ -1,4 +1,5 @@
-//! Reads the response of a token endpoint (RFC 6749, 5). Must not send requests.
+//! Parses the JSON response of an OAuth token endpoint (RFC 6749, 5) into an access token and its
+//! lifetime, or into an error.
 
 use std::time::Duration;
 
@@ -9,13 +10,13 @@ use super::http::HttpResponse;
 use crate::network::errors::TokenError;
 use crate::record_format::printable;
 
-/// The most characters of the endpoint's error code that are shown.
+/// The maximum number of characters to show of the endpoint's error code.
 const CODE_CHARS: usize = 80;
 
-/// The assumed lifetime of a token if the endpoint does not say one.
+/// The assumed lifetime of a token if the endpoint does not state one.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(60);
 
-/// A longer lifetime counts as this one, so that a point in time can hold its end.
+/// Longer lifetimes are capped at this, so that computing the expiry cannot overflow.
 const LONGEST_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Deserialize)]
@@ -68,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_has_a_token_or_an_error() {
+    fn a_token_response_yields_a_token_with_its_lifetime_or_an_error() {
         let read = |status: u16, body: &str| {
             let response = HttpResponse {
                 endpoint: "idp:443".to_owned(),

@@ -1,6 +1,6 @@
-//! The environment variables, the clouds' well-known addresses and the files that a cloud login
-//! reads. No other file of a cloud login reads a variable or has a default address, and a test gets
-//! neither. Must not send requests.
+//! The inputs for authenticating with AWS or Google Cloud: environment variables, the clouds'
+//! well-known addresses, and credential files. No other cloud authentication code reads a variable
+//! or has a default address, and test builds get neither, so tests cannot reach a real cloud.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use zeroize::Zeroizing;
 use crate::network::endpoint_guard::are_real_endpoints_allowed;
 use crate::network::errors::TokenError;
 
-/// The largest file with profiles, a key or a token that is read.
+/// The size limit for a file with profiles, a key or a token.
 const LARGEST_FILE_BYTES: u64 = 1024 * 1024;
 
 /// `NAME_MAX`. Tokens and encoded keys are longer.
 const LONGEST_FILE_NAME: usize = 255;
 
-/// The variables and addresses of a cloud login.
+/// The variables and addresses for cloud authentication.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Environment {
     pub(super) variables: BTreeMap<String, Secret>,
@@ -102,8 +102,8 @@ impl Environment {
     }
 }
 
-/// The path, if a file is there. A service often may not enter the home directory: then no file is
-/// there.
+/// The path, if a file exists there. A service often has no access to the home directory, which
+/// counts as no file.
 pub(super) async fn existing(path: Option<PathBuf>) -> Option<PathBuf> {
     let path = path?;
     let exists = tokio::fs::metadata(&path).await.is_ok();
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_file_is_read_up_to_a_limit() {
+    async fn a_file_larger_than_one_mib_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
         assert_eq!(existing(Some(path.clone())).await, None);

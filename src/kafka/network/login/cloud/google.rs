@@ -1,6 +1,6 @@
-//! The token of Google Cloud Managed Service for Apache Kafka: an access token of the Application
-//! Default Credentials, wrapped as Google's `GcpLoginCallbackHandler` wraps it. Must not keep
-//! credentials.
+//! Creates the OAUTHBEARER token for Google Cloud Managed Service for Apache Kafka. It obtains an
+//! access token with the Application Default Credentials, and wraps it in the same way as Google's
+//! `GcpLoginCallbackHandler`. Credentials are not cached.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -25,13 +25,13 @@ use crate::record_format::printable;
 
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 
-/// The variable that names the principal, in place of the credentials.
+/// The variable that overrides the principal named in the credentials.
 const PRINCIPAL: &str = "GOOGLE_MANAGED_KAFKA_AUTH_PRINCIPAL";
 
 /// Google accepts a signed request for a token for at most this many seconds.
 const ASSERTION_SECONDS: u64 = 3_600;
 
-/// The most characters of an unknown type of credentials that are shown.
+/// The maximum number of characters to show of an unknown credentials type.
 const TYPE_CHARS: usize = 40;
 
 /// An access token.
@@ -220,7 +220,7 @@ async fn of_metadata(environment: &Environment, http: &HttpClient) -> Result<Acc
     Ok(Access {
         token,
         lifetime,
-        // A pod without a service account of Google gets the name of its identity pool.
+        // A pod without a Google service account gets the name of its identity pool instead.
         principal: principal.filter(|email| email.contains('@')),
     })
 }
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_login_of_gcloud_is_found_in_the_home_directory() {
+    async fn gcloud_user_credentials_are_found_in_the_home_directory() {
         let id_token = unsigned(&json!({}), &json!({"email": "alice@example.org"})) + ".x";
         let response =
             json!({"access_token": "ya29.a-b_c", "expires_in": 3_599, "id_token": id_token});
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_names_the_cause_and_no_secret() {
+    async fn an_error_names_the_cause_but_no_secret() {
         let mock = Mock::start(&[(400, r#"{"error":"invalid_grant"}"#)]).await;
         for (file, wanted) in [
             (json!("hush"), "not a JSON credentials file"),
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_in_place_of_its_path_is_not_shown() {
+    async fn a_key_that_is_set_instead_of_its_path_is_not_shown_in_the_error() {
         let mock = Mock::start(&[]).await;
         for key in [r#"{"private_key": "hush"}"#.to_owned(), "hush".repeat(100)] {
             let variables = [("GOOGLE_APPLICATION_CREDENTIALS", key.as_str())];

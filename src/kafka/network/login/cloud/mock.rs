@@ -1,5 +1,5 @@
-//! An HTTP server on loopback that plays every endpoint of a cloud, and environments that lead only
-//! there.
+//! Test support for cloud authentication: a loopback HTTP server that stands in for every AWS and
+//! Google endpoint, and environments whose addresses all point to it.
 #![cfg(test)]
 
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,6 @@
-//! Makes the tokens of Amazon MSK and of Google's Kafka service, with the credentials that the
-//! cloud's own tools would find. Must not keep a token, nor decide when a token is needed.
+//! Creates OAUTHBEARER tokens for Amazon MSK and for Google's managed Kafka service, with the
+//! credentials that the cloud's own tools would find. `oauth` caches the tokens and decides when a
+//! new one is needed.
 
 mod aws;
 mod environment;
@@ -29,7 +30,8 @@ impl Cloud {
         Self {
             provider: provider.clone(),
             environment: Environment::of_process(),
-            // A request ends first, so that the error names the silent endpoint.
+            // A request times out before the caller does, so that the error names the unresponsive
+            // endpoint.
             http: token_client(None, whose, timeout / 2),
         }
     }
@@ -57,7 +59,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_build_for_tests_has_no_address_of_a_cloud() {
+    async fn a_test_build_knows_no_real_cloud_address() {
         let aws = CloudProvider::Aws(AwsLogin::default());
         for provider in [aws, CloudProvider::Google] {
             let cloud = Cloud::new(&provider, "tests", Duration::from_secs(300));

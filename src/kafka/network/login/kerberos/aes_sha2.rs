@@ -1,5 +1,5 @@
-//! The encryption types of AES with SHA-2 (RFC 8009), which picky-krb lacks. Only combines the AES
-//! and the HMAC of other crates. Must not know a message.
+//! Implements the Kerberos encryption types that combine AES with SHA-2 (RFC 8009), which the
+//! picky-krb crate lacks. The AES and HMAC primitives come from other crates.
 
 use aes::cipher::block_padding::NoPadding;
 use aes::cipher::{BlockModeDecrypt, BlockModeEncrypt, KeyIvInit};
@@ -36,8 +36,8 @@ impl AesSha2 {
         let mut cipher = [confounder.as_slice(), plain, &padding].concat();
         self.encrypt_blocks(&self.encryption_key(key, usage), &mut cipher)?;
 
-        // Ciphertext stealing: the last two blocks change places, and the result is cut to the
-        // length of the input.
+        // Ciphertext stealing: swap the last two blocks, and truncate the result to the length of
+        // the input.
         swap_last_blocks(&mut cipher);
         cipher.truncate(length);
 
@@ -45,17 +45,17 @@ impl AesSha2 {
         Some([cipher, mac].concat())
     }
 
-    /// `None` if the message is damaged, or for another key.
+    /// `None` if the message is corrupt, or was encrypted with another key.
     pub(super) fn decrypt(self, key: &[u8], usage: i32, message: &[u8]) -> Option<Vec<u8>> {
         let length = message.len().checked_sub(self.mac_bytes().into())?;
         let (cipher, mac) = message.split_at_checked(length)?;
         let expected = self.mac(key, usage, FOR_INTEGRITY, &[ZERO_IV, cipher].concat());
 
-        // ring compares in constant time, but only whole HMACs, and ours is cut.
+        // ring compares in constant time, but only whole HMACs, and ours is truncated.
         let comparing = hmac::Key::new(self.hash(), key);
         hmac::verify(&comparing, mac, hmac::sign(&comparing, &expected).as_ref()).ok()?;
 
-        // The bytes that were cut off are at the end of the last whole block, decrypted alone.
+        // Decrypting the last whole block alone recovers the truncated bytes at its end.
         let key = self.encryption_key(key, usage);
         let mut blocks = Zeroizing::new(cipher.to_vec());
         let (whole, partial) = cipher.as_chunks::<BLOCK_BYTES>();

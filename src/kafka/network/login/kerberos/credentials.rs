@@ -1,5 +1,5 @@
-//! Reads the keytab and `krb5.conf`, and says which key, realms and KDCs a login uses. Must not use
-//! the network.
+//! Reads the keytab and `krb5.conf`, and determines which key, encryption types, realms and KDCs to
+//! use for Kerberos authentication. It does not use the network.
 
 use truemirror_config::{Keytab, read_limited};
 
@@ -17,7 +17,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Blocks while the file system does.
+    /// Uses blocking file I/O.
     pub(super) fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
         let conf = Krb5Conf::of_process();
 
@@ -84,11 +84,11 @@ impl Credentials {
         realms
     }
 
-    /// The types that a request offers, the preferred one first. The error says that `krb5.conf`
-    /// leaves none.
+    /// The encryption types that a request offers, in order of preference. Fails if `krb5.conf`
+    /// allows none that is usable.
     pub(super) fn key_types(&self, request: KdcRequest) -> Result<Vec<KeyType>, String> {
-        // The keytab has its newest keys first. A type without a key can still be that of a session
-        // key.
+        // The keytab has its newest keys first. A type that has no key there can still be used for
+        // a session key.
         let keys = &self.account.keys;
         let place = |kind: &KeyType| {
             keys.iter()

@@ -1,4 +1,5 @@
-//! The encryption types that `krb5.conf` allows a request to offer. Must not read a keytab.
+//! Parses the `*_enctypes` settings of `krb5.conf`, which limit the encryption types that a request
+//! to a Kerberos KDC may offer.
 
 use super::key::KeyType;
 use super::krb5_conf::Krb5Conf;
@@ -36,7 +37,7 @@ impl Enctypes {
         };
         let mut list = read(own_key).or_else(|| read(PERMITTED))?;
 
-        // A broker with the same file refuses a session key that is not permitted.
+        // A broker with the same file rejects a session key that is not permitted.
         if let Some(permitted) = read(PERMITTED) {
             list.types
                 .sort_by_key(|kind| !permitted.types.contains(kind));
@@ -45,7 +46,7 @@ impl Enctypes {
     }
 }
 
-/// A name with a minus in front removes types that earlier names have added.
+/// A name with a leading minus removes types that earlier names have added.
 fn parse(names: &[&str]) -> Vec<KeyType> {
     let mut types = Vec::new();
     for word in names {
@@ -64,7 +65,7 @@ fn parse(names: &[&str]) -> Vec<KeyType> {
     types
 }
 
-/// MIT also takes short names and families, and Java takes numbers.
+/// MIT also accepts short names and families, and Java accepts numbers.
 fn is_named(kind: KeyType, name: &str) -> bool {
     let short_names: &[&str] = match kind {
         KeyType::Aes256Sha1 => &["aes256-cts", "aes256-sha1"],
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_request_offers_the_types_of_its_key_in_their_order() {
+    fn each_kind_of_kdc_request_offers_its_configured_enctypes_in_order() {
         let cases: [(_, [&[u16]; 2]); 7] = [
             (
                 "permitted = aes128-cts-hmac-sha256-128, AES256-CTS # 17",

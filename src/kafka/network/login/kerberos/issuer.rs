@@ -1,5 +1,5 @@
-//! Gets the tickets of services from the KDCs, with one ticket-granting ticket for each realm. Must
-//! not keep the ticket of a service.
+//! Obtains Kerberos service tickets for brokers from the KDCs, following referrals to other realms.
+//! It caches one ticket-granting ticket for each realm. The caller caches the service tickets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,18 +15,18 @@ use super::kdc::{Answer, Kdcs, is_same_kdc};
 use super::kept_ticket::{KeptTicket, NoTicket};
 use super::messages::{self, Lookup, MessageError, Terms, Ticket, TicketRequest};
 
-/// Ends a circle of KDCs that refer to each other.
+/// Breaks a cycle of KDCs that refer to each other.
 const MOST_REFERRALS: usize = 10;
 
 pub(super) struct Issuer {
     pub(super) principal: String,
     pub(super) keytab: Keytab,
     pub(super) kdcs: Kdcs,
-    /// The ticket-granting tickets, by the realm that takes them.
+    /// The ticket-granting tickets, by the realm that accepts them.
     granting: Mutex<BTreeMap<String, GrantingTicket>>,
 }
 
-/// The lock is held during the request, so a wrong key costs one refusal for all brokers.
+/// The lock is held during the request, so a wrong key causes only one rejection for all brokers.
 type GrantingTicket = Arc<tokio::sync::Mutex<KeptTicket>>;
 
 /// The requests for the ticket of one service.
@@ -76,7 +76,7 @@ impl Issuer {
         self.granting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The kept ticket-granting ticket for `realm`. Runs `request` only if a new one is due.
+    /// The cached ticket-granting ticket for `realm`. Runs `request` only if a new one is due.
     async fn kept_or(
         &self,
         realm: &str,
@@ -119,8 +119,8 @@ impl Search<'_> {
         let kdcs = self.kdcs(&self.credentials.account.realm)?;
         let (kdc, outcome) = self.authenticate_at(&kdcs).await?;
 
-        // A replica may not have the new key yet. The primary is not asked twice, because it counts
-        // each wrong key.
+        // A replica KDC may not have the new key yet. The primary is not asked twice, because it
+        // counts each wrong key.
         let primaries = self.credentials.primary_kdcs();
         if outcome.is_err()
             && !primaries.is_empty()
@@ -132,7 +132,7 @@ impl Search<'_> {
         outcome
     }
 
-    /// The KDC that has answered, with its ticket or its refusal.
+    /// The KDC that responded, with its ticket or its rejection.
     async fn authenticate_at(
         &self,
         kdcs: &[String],
@@ -172,8 +172,8 @@ impl Search<'_> {
         Ok(granting)
     }
 
-    /// Begins with a ticket-granting ticket. A KDC that lacks the service may answer with the
-    /// ticket-granting ticket of a realm that is nearer to it (RFC 4120, 3.3.1; RFC 6806, 8).
+    /// Starts with a ticket-granting ticket. A KDC that does not know the service may respond with
+    /// the ticket-granting ticket of a realm that is closer to it (RFC 4120, 3.3.1; RFC 6806, 8).
     #[truemirror_host::boxed]
     async fn follow_referrals(&self, service: &str, granting: Ticket) -> Result<Ticket, NoTicket> {
         let mut ticket = granting;
@@ -199,7 +199,7 @@ impl Search<'_> {
         let kdcs = self.kdcs(realm)?;
         let explain = |error| explain(error, service, realm);
 
-        // The exact name comes first, because old KDCs refuse the request for a referral.
+        // Try the exact name first, because old KDCs reject a request for a referral.
         let request = |lookup| {
             TicketRequest::for_service(
                 service,
@@ -246,7 +246,7 @@ impl Search<'_> {
                 .key_types(request)
                 .map_err(NoTicket::Other)?,
             now: wall_clock(),
-            // 31 bits are the same number for a KDC that reads them with a sign.
+            // Use 31 bits, so that a KDC that reads the nonce as signed gets the same number.
             nonce: rand::random::<u32>() >> 1,
         })
     }

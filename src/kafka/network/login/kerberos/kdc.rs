@@ -1,4 +1,5 @@
-//! Sends a message over TCP to the KDCs of a realm, until one answers. Must not know the message.
+//! Sends a Kerberos message over TCP to the KDCs of a realm until one responds. If a KDC is slow,
+//! the next one is tried in parallel. The message is opaque to this file.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,11 +17,11 @@ const LARGEST_BYTES: u64 = 1 << 20;
 /// After this time the next KDC gets the message too, as with MIT's library.
 const NEXT_KDC_DELAY: Duration = Duration::from_secs(1);
 
-/// Asks KDCs, and remembers which ones answer.
+/// Queries KDCs, and remembers which ones respond.
 pub(super) struct Kdcs {
     /// The time limit of one KDC.
     limit: Duration,
-    /// True for a response that leaves the message to the next KDC.
+    /// True for a response after which the next KDC should be tried.
     is_out_of_service: fn(&[u8]) -> bool,
     memory: Mutex<Memory>,
 }
@@ -29,7 +30,7 @@ pub(super) struct Kdcs {
 struct Memory {
     /// The KDCs of the last message.
     listed: Vec<String>,
-    /// Of each list, the KDC that has answered last.
+    /// For each list of KDCs, the one that responded last.
     preferred: BTreeSet<String>,
 }
 
@@ -61,7 +62,7 @@ impl Kdcs {
         self.memory().order()
     }
 
-    /// The first answer of any of `listed`. The error names each KDC with its failure.
+    /// The first response from any of `listed`. The error names each KDC with its failure.
     pub(super) async fn ask(&self, listed: &[String], message: &[u8]) -> Result<Answer, String> {
         let order = {
             let mut memory = self.memory();
@@ -88,7 +89,8 @@ impl Kdcs {
         }
     }
 
-    /// One name can stand for the KDCs of all sites, as that of a domain of Active Directory does.
+    /// One name can resolve to the KDCs of all sites, as the name of an Active Directory domain
+    /// does.
     async fn ask_addresses(&self, kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
         let addresses = lookup_host(with_port(kdc)).await?;
         let attempts = Vec::from_iter(addresses.map(|address| self.exchange(address, message)));
@@ -138,7 +140,8 @@ fn with_port(kdc: &str) -> String {
     format!("{kdc}{port}")
 }
 
-/// Starts the next attempt after a failure or after [`NEXT_KDC_DELAY`]. The earlier ones go on.
+/// Starts the next attempt after a failure or after [`NEXT_KDC_DELAY`]. The earlier ones keep
+/// running.
 async fn first_success<T: Send, E: Send>(
     attempts: Vec<impl Future<Output = Result<T, E>> + Send>,
 ) -> Result<T, Vec<E>> {
@@ -173,7 +176,7 @@ mod tests {
         (listener, address)
     }
 
-    /// Answers each message of one byte with these bytes.
+    /// Responds to each one-byte message with these bytes.
     async fn respond(listener: TcpListener, frame: &[u8]) {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_kdc_is_asked_beside_a_silent_one_and_then_comes_first() {
+    async fn an_unresponsive_kdc_is_raced_by_the_next_one_which_is_then_preferred() {
         let (_silent, first) = listener().await;
         let (living, second) = listener().await;
         let mut tasks = tokio::task::JoinSet::new();
@@ -212,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_response_and_a_kdc_out_of_service_leave_the_message_to_the_next() {
+    async fn the_next_kdc_is_tried_after_a_truncated_or_out_of_service_response() {
         let mut tasks = tokio::task::JoinSet::new();
         let mut listed = Vec::new();
         for frame in [b"\0\0\0\x02c", b"\0\0\0\x01-", b"\0\0\0\x01!"] {

@@ -1,5 +1,6 @@
-//! Decides when the KDC is asked for a ticket, and until when an old ticket serves. Must not read a
-//! clock or send a message.
+//! The cache entry for one Kerberos ticket. It decides when to ask the KDC for a new ticket, how
+//! long to back off after a failure, and how long the old ticket can still be used. The caller
+//! supplies the time and sends the requests.
 
 use std::time::Duration;
 
@@ -8,29 +9,31 @@ use tokio::time::Instant;
 use super::messages::Ticket;
 use crate::network::login::refusals::PAUSES;
 
-/// The pause after no KDC has answered. Such a request cannot lock the principal.
+/// The pause after no KDC has responded. It is short, because such a request cannot lock the
+/// principal.
 const SILENCE_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often a renewal is tried in the length of a ticket's lifetime while no KDC answers.
+/// The number of renewal attempts per ticket lifetime while no KDC responds.
 const TRIES_PER_LIFETIME: u32 = 20;
 
 /// Why there is no ticket.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoTicket {
-    /// No KDC has answered. The text names each KDC with its error.
+    /// No KDC has responded. The text names each KDC with its error.
     #[error("no KDC responds over TCP ({0})")]
     KdcsSilent(String),
-    /// A file cannot be used, or a KDC has refused. The text has the remedy.
+    /// A file is unusable, or a KDC has rejected the request. The text includes the remedy.
     #[error("{0}")]
     Other(String),
 }
 
-/// What the KDC has answered for one service.
+/// The last ticket and the last failure for one service.
 #[derive(Default)]
 pub(super) struct KeptTicket {
     issued: Option<Issued>,
     last_failure: Option<Failure>,
-    /// The number of requests since the last ticket that failed for another reason than silence.
+    /// The number of requests since the last ticket that failed for a reason other than a missing
+    /// response.
     refusals: u32,
 }
 
@@ -42,12 +45,12 @@ struct Issued {
 
 struct Failure {
     reason: NoTicket,
-    /// A KDC can lock a principal after many refusals, so a pause follows each failure.
+    /// A KDC can lock a principal after many rejections, so a pause follows each failure.
     pause_end: Instant,
 }
 
 impl KeptTicket {
-    /// Takes the outcome of a request. `jitter` is a random number from 0 to 1 that spreads the
+    /// Records the outcome of a request. `jitter` is a random number from 0 to 1 that spreads the
     /// pauses.
     pub(super) fn take(
         &mut self,
@@ -82,8 +85,8 @@ impl KeptTicket {
         self.last_failure = Some(Failure { reason, pause_end });
     }
 
-    /// A ticket is renewed after half of its lifetime, so that a login outlasts a short outage of
-    /// the KDC.
+    /// A ticket is renewed after half of its lifetime, so that authentication survives a short
+    /// outage of the KDC.
     pub(super) fn needs_request(&self, now: Instant) -> bool {
         let is_fresh = self
             .issued
@@ -96,8 +99,9 @@ impl KeptTicket {
         !is_fresh && !is_paused
     }
 
-    /// When to ask again although no login waits. `None` leaves the next request to a login: after
-    /// the end of the ticket, and after a refusal, because more of them can lock the principal.
+    /// When to renew in the background. `None` leaves the next request to the next connection that
+    /// authenticates. That is the case once the ticket has expired, and after a rejection, because
+    /// more rejections can lock the principal.
     pub(super) fn next_renewal(&self, now: Instant) -> Option<Instant> {
         let issued = self.issued.as_ref()?;
         let lifetime = issued.ticket.lifetime;
@@ -115,7 +119,7 @@ impl KeptTicket {
         self.last_failure.is_none() && self.ticket(now).is_ok()
     }
 
-    /// The ticket while it is valid, also after a failed renewal.
+    /// The ticket while it is valid, even after a failed renewal.
     pub(super) fn ticket(&self, now: Instant) -> Result<&Ticket, NoTicket> {
         if let Some(issued) = &self.issued
             && issued.age(now) < issued.ticket.lifetime

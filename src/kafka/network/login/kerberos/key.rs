@@ -1,5 +1,5 @@
-//! The encryption types that truemirror supports, and a key of one of them. Must not know a
-//! message.
+//! The four AES encryption types that truemirror supports for Kerberos, and a `Key` that encrypts,
+//! decrypts and computes checksums with one of them.
 
 use picky_krb::crypto::{CipherSuite, KerberosCryptoError};
 use zeroize::Zeroizing;

@@ -1,4 +1,5 @@
-//! Reads a keytab in the format of MIT, version 0x502. Must not read files.
+//! Parses a Kerberos keytab in MIT's format, version 0x502, and finds the keys of one principal in
+//! it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ struct Entry {
     name: String,
     realm: String,
     version: u32,
-    /// `None` for another encryption type than AES.
+    /// `None` for an encryption type other than AES.
     key: Option<Key>,
 }
 
@@ -64,8 +65,8 @@ fn read_entries(bytes: &[u8]) -> Option<Vec<Entry>> {
     Some(entries)
 }
 
-/// The newest entry of `principal`. As in Java, the keytab may have it in another case. Without a
-/// realm in `principal` any realm matches, and the default realm best.
+/// The newest entry of `principal`. As in Java, the match is case-insensitive. If `principal` has
+/// no realm, any realm matches, and the default realm is preferred.
 fn best_match<'e>(
     entries: &'e [Entry],
     principal: &str,
@@ -89,7 +90,7 @@ fn name_and_realm(principal: &str) -> (&str, Option<&str>) {
     parts.map_or((principal, None), |(name, realm)| (name, Some(realm)))
 }
 
-/// The error continues a sentence about the file.
+/// The keys of `principal`. The error is a sentence fragment that follows the file's name.
 pub(super) fn account_of(
     bytes: &[u8],
     principal: &str,
@@ -124,7 +125,8 @@ pub(super) fn account_of(
     keys.reverse();
     keys.sort_by_key(|(version, key)| (Reverse(*version), key.kind));
 
-    // The brokers' ACLs have the name as it is configured, because Java logs in with that.
+    // Keep the name as configured: Java authenticates with that spelling, so the brokers' ACLs use
+    // it.
     let (name, _) = name_and_realm(principal);
     Ok(Account {
         name: name.to_owned(),
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_and_strongest_key_is_taken() {
+    fn the_newest_and_strongest_key_is_chosen() {
         let found = |bytes: &[u8], name| {
             account_of(bytes, name, None)
                 .map(|Account { name, realm, keys }| {

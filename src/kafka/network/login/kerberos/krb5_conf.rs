@@ -1,5 +1,5 @@
-//! Reads `krb5.conf` with the files that it includes, in the spellings of MIT and of Java. Must not
-//! use the network.
+//! Parses `krb5.conf` and the files that it includes, accepting the syntax of both MIT Kerberos and
+//! Java. It provides the KDCs, realms and trust paths that authentication needs.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ const MOST_FILES: usize = 200;
 pub(super) struct Krb5Conf {
     /// The value of `KRB5_CONFIG`, for messages.
     pub(super) paths: String,
-    /// The files that cannot be read, with their errors. They are no fault while the other files
-    /// have what a login needs.
+    /// The files that cannot be read, with their errors. This is not an error as long as the other
+    /// files have what authentication needs.
     pub(super) unread: Vec<String>,
     settings: Vec<Setting>,
     visited: BTreeSet<PathBuf>,
@@ -38,7 +38,7 @@ impl Setting {
 }
 
 impl Krb5Conf {
-    /// Blocks while the file system does.
+    /// Uses blocking file I/O.
     pub(super) fn of_process() -> Self {
         let paths = std::env::var("KRB5_CONFIG");
         Self::read(paths.as_deref().unwrap_or("/etc/krb5.conf"))
@@ -94,7 +94,7 @@ impl Krb5Conf {
         Ok(())
     }
 
-    /// All values of a key, in the order of the files. Java takes several on one line.
+    /// All values of a key, in file order. Java accepts several on one line.
     fn values(&self, names: &[&str]) -> Vec<&str> {
         let settings = self.settings.iter().filter(|one| one.names == names);
         settings.flat_map(Setting::words).collect()
@@ -139,7 +139,7 @@ impl Krb5Conf {
             .find_map(|name| self.values(&["domain_realm", name]).first().copied())
     }
 
-    /// The realms that `[capaths]` names on the way from one realm to another.
+    /// The intermediate realms that `[capaths]` lists between two realms.
     pub(super) fn realms_between(&self, from: &str, to: &str) -> Vec<&str> {
         const DIRECT: &str = ".";
 
@@ -166,7 +166,7 @@ fn included_files(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
     Ok(files)
 }
 
-/// Where the reader of one file stands.
+/// The parser's position within one file.
 #[derive(Default)]
 struct Place<'t> {
     section: String,
@@ -211,7 +211,7 @@ impl<'t> Place<'t> {
         setting
     }
 
-    /// `None` in a block inside a block, which has nothing for a login.
+    /// `None` in a nested block, which has nothing that authentication needs.
     fn setting(&self, value: &str) -> Option<Setting> {
         let names = match self.open_blocks.as_slice() {
             [] => vec![self.section.as_str(), self.last_key],
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn each_spelling_gives_only_the_kdcs_of_the_realm() {
+    fn every_syntax_variant_yields_only_the_kdcs_of_the_requested_realm() {
         for realms in [
             "A = {\r\n kdc = a\n}\n# C = {\n B={\n names = {\n kdc = x\n }\n kdc=b:88\n #kdc = y\n \
              kdc = tcp/c\n}",

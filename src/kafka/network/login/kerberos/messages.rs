@@ -1,5 +1,6 @@
-//! The messages of Kerberos (RFC 4120) and of its SASL mechanism (RFC 4121, RFC 4752). The crate
-//! picky-krb has their encoding. Must not send a message or read a clock.
+//! Builds and verifies the messages of Kerberos (RFC 4120) and of its SASL mechanism GSSAPI (RFC
+//! 4121, RFC 4752). The picky-krb crate provides their ASN.1 encoding. The caller supplies the time
+//! and sends the messages.
 
 use std::time::{Duration, SystemTime};
 
@@ -190,7 +191,7 @@ fn encrypted(key: &Key, usage: i32, value: &impl Serialize) -> Result<EncryptedD
     })
 }
 
-/// The key of one login at a broker.
+/// The subkey for one authentication to a broker.
 pub(super) struct LoginKey(Key);
 
 impl LoginKey {
@@ -205,21 +206,21 @@ impl LoginKey {
             .checksum(usage, &[payload, &token.header()].concat())?)
     }
 
-    /// Checks that the broker's offer of security layers has this key, and returns the choice of no
-    /// layer.
+    /// Verifies that the broker's offer of security layers is signed with this key, and returns the
+    /// reply that chooses no layer.
     pub(super) fn answer_offer(&self, offer: &[u8]) -> Result<Vec<u8>> {
         const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
         const SENT_BY_ACCEPTOR: u8 = 1;
 
-        // picky-krb puts everything behind the header into `checksum`. The sender may have rotated
-        // these bytes to the right by `rrc` places.
+        // picky-krb puts everything after the header into `checksum`. The sender may have rotated
+        // these bytes to the right by `rrc` positions.
         let token = WrapToken::decode(offer)?;
         let mut body = token.checksum;
         let rotation = usize::from(token.rrc).checked_rem(body.len()).unwrap_or(0);
         body.rotate_left(rotation);
         let (layers, checksum) = body.split_at_checked(NO_LAYER.len()).unwrap_or_default();
 
-        // The key serves only this comparison, so its duration tells an attacker nothing.
+        // The key is used for this one comparison only, so its timing tells an attacker nothing.
         let expected = self.sign_token(
             usage::ACCEPTOR_SEAL,
             layers,
@@ -244,7 +245,7 @@ impl LoginKey {
 
 #[derive(Clone)]
 pub(super) struct Ticket {
-    /// The principal that takes the ticket, without its realm.
+    /// The service principal that accepts the ticket, without its realm.
     pub(super) service: String,
     client_name: PrincipalName,
     client_realm: Realm,
@@ -298,14 +299,14 @@ impl Ticket {
         }))
     }
 
-    /// A key for one login, of the type of the session key.
+    /// A new subkey for one authentication, of the same type as the session key.
     pub(super) fn new_login_key(&self, fill_randomly: impl FnOnce(&mut [u8])) -> LoginKey {
         let mut key = self.session_key.clone();
         fill_randomly(key.bytes.as_mut_slice());
         LoginKey(key)
     }
 
-    /// The first message to a broker. It tells the broker the key of this login.
+    /// The first message to a broker. It tells the broker the subkey for this authentication.
     pub(super) fn first_message(&self, login_key: &LoginKey, now: SystemTime) -> Result<Vec<u8>> {
         // No channel bindings, and the flags for integrity and confidentiality (RFC 4121, 4.1.1).
         let gss_fields = [[16, 0, 0, 0].as_slice(), &[0; 16], &[0x30, 0, 0, 0]].concat();
@@ -336,7 +337,7 @@ pub(super) struct TicketRequest {
     reply_usage: i32,
 }
 
-/// What each request to a KDC states.
+/// The parameters that every request to a KDC contains.
 pub(super) struct Terms {
     /// The preferred type comes first.
     pub(super) key_types: Vec<KeyType>,
@@ -392,8 +393,8 @@ fn initial_body(client: &str, realm: &str, terms: &Terms) -> Result<KdcReqBody> 
     })
 }
 
-/// An AS-REQ without a proof, which a KDC does not count as a failed login. [`named_key_types`]
-/// reads the response.
+/// An AS-REQ without pre-authentication, which a KDC does not count as a failed attempt.
+/// [`named_key_types`] reads the response.
 pub(super) fn key_type_question(client: &str, realm: &str, terms: &Terms) -> Result<Vec<u8>> {
     Ok(to_vec(&AsReq::from(KdcReq {
         pvno: integer(PROTOCOL_VERSION),
@@ -430,7 +431,8 @@ fn error_code(response: &[u8]) -> Option<u32> {
     Some(from_bytes::<KrbError>(response).ok()?.0.error_code.0)
 }
 
-/// True if the KDC says that it serves nobody now, such as without its database.
+/// True if the KDC reports that it is out of service, for example because its database is
+/// unavailable.
 pub(super) fn is_out_of_service(response: &[u8]) -> bool {
     error_code(response) == Some(OUT_OF_SERVICE)
 }

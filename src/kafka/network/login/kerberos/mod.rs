@@ -1,5 +1,6 @@
-//! Keeps the Kerberos ticket of each broker, renews it in the background after half of its
-//! lifetime, and logs in with it. Must not connect to brokers.
+//! SASL/GSSAPI (Kerberos) authentication to brokers. It caches a service ticket for each broker,
+//! renews it in the background after half of its lifetime, and performs the SASL exchange on a
+//! connection that the caller has opened.
 
 mod aes_sha2;
 mod credentials;
@@ -48,8 +49,8 @@ struct Service {
     request: Option<Request>,
 }
 
-/// A request has a task of its own, so it goes on when a login gives up or does not wait for it.
-/// The task then renews the ticket, until a new request replaces it.
+/// A request has its own task, so it continues even if the authenticating connection gives up or
+/// does not wait for it. The task then keeps renewing the ticket, until a new request replaces it.
 struct Request {
     ended: CancellationToken,
     _task: JoinSet<()>,
@@ -88,7 +89,7 @@ async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>
     let mut kept = lock(kept);
     match &outcome {
         Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "obtained a Kerberos ticket"),
-        // No login fails yet, so only this line tells the operator in time.
+        // Authentication still works, so this warning is the operator's only early notice.
         Err(reason) if kept.is_valid_without_failure(now) => {
             warn!(service, %reason, "cannot renew a Kerberos ticket; authentication will fail when \
                                      it expires");
@@ -98,13 +99,14 @@ async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>
     kept.take(outcome, requested_at, now, rand::random());
 }
 
-/// Why the keytab and `krb5.conf` allow no login. Uses no network, and blocks while the file system
-/// does.
+/// Why the keytab and `krb5.conf` are unusable for authentication. Uses blocking file I/O, but no
+/// network.
 pub(super) fn files_fault(login: &KerberosLogin) -> Option<String> {
     Credentials::read(&login.principal, login.keytab.clone()).err()
 }
 
-/// Says if `krb5.conf` leaves a request no encryption type. Blocks while the file system does.
+/// An error message if `krb5.conf` allows no usable encryption type for a request. Uses blocking
+/// file I/O.
 pub fn enctypes_fault(login: &KerberosLogin) -> Option<String> {
     let credentials = Credentials::read(&login.principal, login.keytab.clone()).ok()?;
     [KdcRequest::Initial, KdcRequest::Service]
@@ -134,7 +136,7 @@ impl Kerberos {
         ))
     }
 
-    /// The KDCs for which a login without a ticket waits, in words.
+    /// Describes the KDCs that an authentication without a ticket is waiting for.
     pub(super) fn kdcs_in_words(&self) -> String {
         let names = self.issuer.kdcs.names();
         if names.is_empty() {
@@ -157,7 +159,8 @@ impl Kerberos {
         self.ticket(&service).map(drop)
     }
 
-    /// Starts a request if one is due and none runs. Returns the end of the last request.
+    /// Starts a request if one is due and none is running. The returned token is cancelled when the
+    /// latest request ends.
     fn request_if_due(&self, name: &str) -> Option<CancellationToken> {
         let mut services = lock(&self.services);
         let service = services.entry(name.to_owned()).or_default();
@@ -191,7 +194,7 @@ impl Kerberos {
         })
     }
 
-    /// Sends the messages of a login with the prepared ticket.
+    /// Performs the SASL exchange with the prepared ticket.
     #[truemirror_host::boxed]
     pub(super) async fn exchange(
         &self,
@@ -206,7 +209,8 @@ impl Kerberos {
             .first_message(&login_key, wall_clock())
             .map_err(failed)?;
         let offer = exchange.send(&first_message).await;
-        // A broker that refuses the ticket may have a new key, so the next login gets a new ticket.
+        // A broker that rejects the ticket may have a new key, so the next attempt gets a new
+        // ticket.
         if matches!(offer, Err(LoginError::Message(_))) {
             *lock(&self.kept(&service)) = KeptTicket::default();
         }

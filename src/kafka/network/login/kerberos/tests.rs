@@ -1,5 +1,5 @@
-//! Tests the protocol by the bytes of a real KDC. `tests/data/kerberos.hex` says how they were
-//! recorded.
+//! Tests the Kerberos client against messages recorded from a real KDC. `tests/data/kerberos.hex`
+//! says how they were recorded.
 
 use std::time::{Duration, SystemTime};
 
@@ -90,7 +90,7 @@ fn exchanges() -> [(TicketRequest, Vec<u8>); 2] {
 }
 
 #[test]
-fn the_newest_and_strongest_key_of_a_real_keytab_is_taken() {
+fn the_newest_and_strongest_key_of_a_real_keytab_is_chosen() {
     // The keytab has the versions 2 and 3, each with both AES types. Only version 3 opens the
     // recorded reply.
     for name in [CLIENT, "mirror/host@TEST"] {
@@ -107,7 +107,7 @@ fn the_newest_and_strongest_key_of_a_real_keytab_is_taken() {
 }
 
 #[test]
-fn a_cut_or_damaged_keytab_causes_no_panic() {
+fn a_truncated_or_corrupt_keytab_causes_no_panic() {
     let whole = recorded("keytab");
     for place in 0..whole.len() {
         drop(keytab::account_of(&whole[..place], CLIENT, None));
@@ -120,7 +120,7 @@ fn a_cut_or_damaged_keytab_causes_no_panic() {
     assert_eq!(cut.map(drop).unwrap_err(), "is not a keytab");
 }
 
-// Only the bodies can be compared: the encryption of the proof beside them has random bytes.
+// Only the bodies can be compared, because the encrypted proof next to them contains random bytes.
 #[test]
 fn the_requests_have_the_bodies_that_the_kdc_accepted() {
     let [(initial, _), (for_service, _)] = exchanges();
@@ -143,7 +143,7 @@ fn both_replies_give_a_ticket_with_the_lifetime_of_the_realm() {
 }
 
 #[test]
-fn each_refusal_names_its_remedy() {
+fn each_kdc_error_code_names_its_remedy() {
     let request = as_request(key_in("keytab"), AS_NONCE);
     for (name, code, remedy) in [
         ("unknown-principal", 6, "check its name and its realm"),
@@ -192,7 +192,7 @@ fn a_reply_for_another_key_gives_no_ticket() {
 }
 
 #[test]
-fn a_cut_reply_gives_no_ticket() {
+fn a_truncated_reply_gives_no_ticket() {
     for (request, reply) in exchanges() {
         for length in 0..reply.len() {
             assert!(request.ticket(&reply[..length]).is_err(), "{length}");
@@ -201,7 +201,7 @@ fn a_cut_reply_gives_no_ticket() {
 }
 
 #[test]
-fn damage_to_the_encrypted_part_is_noticed_and_other_damage_causes_no_panic() {
+fn corruption_of_the_encrypted_part_is_detected_and_elsewhere_causes_no_panic() {
     // The encrypted part ends the reply, and is longer than this.
     const ENCRYPTED_BYTES: usize = 150;
     for (request, reply) in exchanges() {
@@ -218,7 +218,7 @@ fn damage_to_the_encrypted_part_is_noticed_and_other_damage_causes_no_panic() {
 }
 
 #[test]
-fn the_first_message_to_a_broker_differs_from_the_accepted_one_only_in_its_random_part() {
+fn the_first_sasl_message_matches_the_recorded_one_except_for_its_random_part() {
     let accepted = recorded("first-message");
     let message = service_ticket()
         .first_message(&login_key(), time_of_recording())
@@ -232,13 +232,13 @@ fn the_first_message_to_a_broker_differs_from_the_accepted_one_only_in_its_rando
 }
 
 #[test]
-fn an_offer_gets_the_answer_that_the_service_accepted() {
+fn the_reply_to_a_security_layer_offer_matches_the_recorded_one() {
     let answer = login_key().answer_offer(&recorded("offer"));
     assert_eq!(answer, Ok(recorded("answer")));
 }
 
 #[test]
-fn an_offer_without_proof_of_the_key_gets_no_answer() {
+fn a_security_layer_offer_without_a_valid_checksum_is_rejected() {
     const HEADER_BYTES: usize = 16;
     let offer = recorded("offer");
 
@@ -259,7 +259,7 @@ fn an_offer_without_proof_of_the_key_gets_no_answer() {
 }
 
 #[test]
-fn a_ticket_is_renewed_at_half_time_and_serves_until_its_end() {
+fn a_ticket_is_renewed_after_half_its_lifetime_and_used_until_it_expires() {
     let start = Instant::now();
     let after = |seconds| start + Duration::from_secs(seconds);
     let refusal = NoTicket::Other("refused".to_owned());
@@ -271,7 +271,7 @@ fn a_ticket_is_renewed_at_half_time_and_serves_until_its_end() {
     assert!(!kept.needs_request(after(299)));
     assert!(kept.needs_request(after(300)));
 
-    // Only the pauses after refusals grow.
+    // Only the pauses after rejections grow.
     for (reason, failed_at, pause) in [
         (&refusal, 300, 2),
         (&silence, 310, 1),
@@ -288,7 +288,7 @@ fn a_ticket_is_renewed_at_half_time_and_serves_until_its_end() {
 }
 
 #[test]
-fn renewals_without_a_login_outlast_silence_and_end_with_a_refusal_or_the_ticket() {
+fn background_renewal_retries_an_unresponsive_kdc_and_stops_on_rejection_or_expiry() {
     let start = Instant::now();
     let after = |seconds| start + Duration::from_secs(seconds);
 
@@ -324,7 +324,7 @@ fn a_kdc_names_the_type_of_the_key_with_and_without_preauthentication() {
 
 /// The samples of appendix A. Each plaintext counts up from 0.
 #[test]
-fn aes_with_sha2_gives_the_samples_of_rfc_8009() {
+fn aes_with_sha2_matches_the_test_vectors_of_rfc_8009() {
     const USAGE: i32 = 2;
     let key_of = |suite| match suite {
         AesSha2::Aes128 => hex("3705d96080c17728a0e800eab6e0d23c"),
@@ -385,7 +385,7 @@ fn aes_with_sha2_gives_the_samples_of_rfc_8009() {
     }
 }
 
-/// A login whose only KDC accepts connections and says nothing.
+/// A Kerberos client whose only KDC accepts connections but never responds.
 struct SilentRealm {
     kerberos: Kerberos,
     kdc: TcpListener,
@@ -412,7 +412,7 @@ impl SilentRealm {
 }
 
 #[tokio::test]
-async fn a_valid_ticket_waits_neither_for_its_renewal_nor_for_the_login_at_another_broker() {
+async fn a_valid_ticket_is_used_without_waiting_for_any_pending_kdc_request() {
     let realm = SilentRealm::new(Duration::from_secs(3_600)).await;
     let mut ticket = service_ticket();
     ticket.lifetime = Duration::from_secs(30);
@@ -431,7 +431,7 @@ async fn a_valid_ticket_waits_neither_for_its_renewal_nor_for_the_login_at_anoth
 }
 
 #[tokio::test]
-async fn a_login_without_a_kdc_names_it() {
+async fn the_authentication_error_names_the_unresponsive_kdc() {
     let realm = SilentRealm::new(Duration::from_millis(10)).await;
     let address = realm.kdc.local_addr().unwrap();
 
@@ -444,7 +444,7 @@ async fn a_login_without_a_kdc_names_it() {
 }
 
 #[test]
-fn the_service_has_the_host_of_the_broker_in_lower_case() {
+fn the_service_principal_has_the_broker_host_in_lower_case() {
     for (broker, service) in [
         ("Broker.Example:9092", "kafka/broker.example"),
         ("broker", "kafka/broker"),

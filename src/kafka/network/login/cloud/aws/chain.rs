@@ -1,7 +1,7 @@
-//! Decides where the credentials for Amazon come from, in the order of Amazon's SDKs: the
-//! environment, web identity, the profile, the container, the instance. The first origin that is
-//! configured decides: its failure must not lead to another identity. Must not read files or send
-//! requests.
+//! Chooses the source of AWS credentials for Amazon MSK, in the order of the AWS SDKs' provider
+//! chain: the environment, web identity, the profile, the container, the EC2 instance. The first
+//! source that is configured wins, so that its failure never leads to a different identity. This
+//! file does no I/O: `fetch` obtains the credentials.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -14,11 +14,11 @@ use super::signer::Credentials;
 use crate::network::http::{host_of, parse_url};
 use crate::network::login::cloud::environment::Environment;
 
-/// The session name is a part of the principal, and a broker refuses a renewed login of another
+/// The session name is part of the principal, and a broker rejects re-authentication as a different
 /// principal. So it never changes.
 const SESSION_NAME: &str = "truemirror";
 
-/// The agents of ECS and EKS, which speak no TLS.
+/// The credential agents of ECS and EKS, which do not use TLS.
 const AGENTS: [&str; 4] = [
     "localhost",
     "169.254.170.2",
@@ -26,7 +26,7 @@ const AGENTS: [&str; 4] = [
     "fd00:ec2::23",
 ];
 
-/// The way to the credentials.
+/// The steps for obtaining the credentials.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Chain {
     /// The name of the origin in errors.
@@ -83,7 +83,8 @@ impl Chain {
     }
 }
 
-/// The way to the credentials of a login. The error names the setting that is wrong or missing.
+/// The steps for obtaining the credentials for these settings. The error names the setting that is
+/// wrong or missing.
 pub(super) fn choose(
     login: &AwsLogin,
     environment: &Environment,
@@ -165,7 +166,7 @@ fn of_profile(
         );
         let keys = keys.map_err(fault)?;
 
-        // The keys of a source profile count more than its role, so a profile can be its own
+        // The keys of a source profile take precedence over its role, so a profile can be its own
         // source.
         let is_source_with_keys = !visited.is_empty() && keys.is_some();
         let arn = match profile.get("role_arn") {
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_origin_that_is_configured_decides() {
+    fn the_first_configured_source_of_credentials_wins() {
         let all = [
             ("AWS_ACCESS_KEY_ID", "E"),
             ("AWS_SECRET_ACCESS_KEY", "s"),
@@ -407,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_profile_is_followed_to_its_credentials_or_refused() {
+    fn a_named_profile_is_resolved_to_its_credentials_or_rejected() {
         let keys = [("AWS_ACCESS_KEY_ID", "E"), ("AWS_SECRET_ACCESS_KEY", "s")];
         let of = |profile: &str| {
             let login = AwsLogin {

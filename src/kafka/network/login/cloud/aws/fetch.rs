@@ -1,4 +1,6 @@
-//! Gets the credentials of an origin, and assumes roles. Must not choose the origin.
+//! Obtains AWS credentials from the source that `chain` has chosen (static keys, a process, web
+//! identity, the container agent or the instance metadata), and assumes roles through the Security
+//! Token Service (STS).
 
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +20,7 @@ use crate::record_format::printable;
 
 const STS_VERSION: (&str, &str) = ("Version", "2011-06-15");
 
-/// The most characters of an error of STS that are shown.
+/// The maximum number of characters to show of an STS error.
 const ERROR_CHARS: usize = 400;
 
 /// Sends the requests for credentials.
@@ -111,7 +113,8 @@ impl Fetcher<'_> {
         of_sts(&response?)
     }
 
-    /// IMDSv2: a session, the name of the instance's role, its credentials.
+    /// Uses IMDSv2: opens a session, then reads the name of the instance's role, then its
+    /// credentials.
     async fn instance(&self, url: &str) -> Result<Credentials, TokenError> {
         let sessions = format!("{url}/latest/api/token");
         let headers = [("x-aws-ec2-metadata-token-ttl-seconds", "60")];

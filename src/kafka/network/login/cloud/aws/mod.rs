@@ -1,5 +1,6 @@
-//! The token of Amazon MSK with IAM: finds the region and the credentials, and signs with them.
-//! Must not keep credentials, so that a changed file is in force at the next token.
+//! Creates the OAUTHBEARER token for Amazon MSK with IAM authentication: determines the region and
+//! the AWS credentials, and signs the token with them. Credentials are not cached, so a changed
+//! file takes effect with the next token.
 
 mod chain;
 mod fetch;
@@ -20,8 +21,8 @@ use crate::network::login::http::HttpClient;
 
 const AGENT: &str = concat!("truemirror/", env!("CARGO_PKG_VERSION"));
 
-/// The least lifetime of a token. During an outage, instances give expired credentials that Amazon
-/// still accepts.
+/// The minimum lifetime of a token. During an outage, EC2 instances return expired credentials that
+/// AWS still accepts.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(10);
 
 /// A new token and its lifetime.
@@ -90,8 +91,8 @@ async fn shared_file(
     }
 }
 
-/// The region of the cluster. The host name counts more than the environment, because a mirror
-/// often spans two regions.
+/// The region of the cluster. The broker's host name takes precedence over the environment, because
+/// a mirror often spans two regions.
 fn region<'r>(
     login: &'r AwsLogin,
     broker: &'r str,
@@ -136,10 +137,10 @@ mod tests {
     use super::*;
     use crate::network::login::cloud::mock::{BROKER, Mock, environment, http, now};
 
-    /// Ends five minutes after `now`.
+    /// Credentials that expire five minutes after `now`.
     const JSON: &str = r#"{"Code":"Success","AccessKeyId":"ASIAJSON","SecretAccessKey":"hush","Token":"session","Expiration":"2026-01-02T03:09:05Z"}"#;
 
-    /// Ends an hour after `now`.
+    /// Credentials that expire an hour after `now`.
     const XML: &str = "<Response><Credentials>\n<AccessKeyId>ASIAXML</\
                        AccessKeyId><SecretAccessKey>hush</SecretAccessKey><SessionToken>session</\
                        SessionToken><Expiration>2026-01-02T04:04:05.123Z</Expiration></\
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_region_is_that_of_the_key_the_broker_or_the_environment() {
+    fn the_region_comes_from_the_setting_then_the_broker_name_then_the_environment() {
         let set = &[("AWS_REGION", "us-west-2")][..];
         let unset = &[][..];
         for (key, broker, variables, wanted) in [
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_token_service_is_that_of_the_region_unless_a_variable_names_another() {
+    fn the_sts_endpoint_is_regional_unless_a_variable_overrides_it() {
         let usual = environment("mock", &[]);
         assert_eq!(sts_url("eu-west-1", &usual), "mock/sts/eu-west-1/");
         assert_eq!(sts_url("cn-north-1", &usual), "mock/china/cn-north-1/");
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn keys_of_the_environment_and_of_a_process_need_no_request() {
+    async fn credentials_from_the_environment_or_a_process_need_no_http_request() {
         let mock = Mock::start(&[]).await;
         let keys = [
             ("AWS_ACCESS_KEY_ID", "ASIAENV"),
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_container_asks_its_agent() {
+    async fn ecs_and_eks_credentials_come_from_the_container_agent() {
         let mock = Mock::start(&[(200, JSON), (200, JSON)]).await;
         let ecs = [("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/task")];
         assert_signed(&mock, &ecs, "ASIAJSON", 300).await;
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_instance_opens_a_session_and_reads_its_role() {
+    async fn ec2_credentials_come_from_the_instance_metadata_with_imdsv2() {
         let mock = Mock::start(&[(200, "open"), (200, "mirror\n"), (200, JSON)]).await;
         assert_signed(&mock, &[], "ASIAJSON", 300).await;
         let session = "x-aws-ec2-metadata-token: open\r\n";
@@ -314,7 +315,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_names_the_origin_and_no_secret_and_no_other_origin_is_tried() {
+    async fn a_failed_credential_source_is_named_without_secrets_and_has_no_fallback() {
         let identity = file("hush");
         let web = [
             (
@@ -371,7 +372,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_role_has_its_session_name_external_id_and_region() {
+    async fn assume_role_uses_the_configured_session_name_external_id_and_region() {
         let mock = Mock::start(&[(200, XML)]).await;
         let mut login = AwsLogin::default();
         [

@@ -1,4 +1,5 @@
-//! Parses the profiles of `~/.aws/config` and `~/.aws/credentials`. Must not know their keys.
+//! Parses the INI files `~/.aws/config` and `~/.aws/credentials` into named profiles. `chain`
+//! interprets their settings.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_files_are_read_as_people_write_them() {
+    fn parses_profiles_from_both_files_with_comments_nesting_and_overrides() {
         let config = "a = no section\n[default]\r\na=1\r\n# b = 2\n[ profile eu ] ; comment\n  A \
                       = x=y \n  s3 =\n    b = nested\n  c = old\n[sso-session eu]\nd = 4\n[us]\na \
                       = 5\n[profile empty]";

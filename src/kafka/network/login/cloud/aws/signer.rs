@@ -1,5 +1,5 @@
-//! Signs URLs with Amazon's Signature Version 4, and makes the token of Amazon MSK, which is such a
-//! URL. Must not find credentials, nor read the clock.
+//! Signs URLs with AWS Signature Version 4, and builds the Amazon MSK token, which is such a URL.
+//! The caller supplies the credentials and the current time.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
@@ -143,7 +143,7 @@ mod tests {
     /// provider)`. The provider returned these keys, `botocore.auth.get_current_datetime` was
     /// patched to return 2026-01-02 03:04:05, and `AWS_EC2_METADATA_DISABLED` was `true`.
     #[test]
-    fn the_token_is_that_of_amazons_signer() {
+    fn the_token_equals_that_of_the_aws_reference_signer() {
         for (region, session_token, wanted) in [
             (
                 "eu-west-1",
