@@ -1,5 +1,5 @@
-//! All metrics of the process in one struct. Must not decide anything, nor be a global: parts that
-//! count get it as an argument.
+//! Declares all Prometheus metrics of the process in one struct, `Metrics`. It is not a global:
+//! each part that records metrics receives it as an argument.
 //!
 //! Names have the prefix `truemirror_`, base units, and `_total` for counters. A partition looks up
 //! its handles once ([`Metrics::partition`]), and removes its series when it leaves
@@ -23,7 +23,7 @@ const PARTITION_LABELS: [&str; 3] = ["mirror", "topic", "partition"];
 pub enum StateWrite {
     /// The state topic has it.
     Written,
-    /// The coordinator refused it.
+    /// The coordinator rejected it.
     Refused,
     /// The coordinator did not respond, or the outcome is unknown.
     Unavailable,
@@ -515,7 +515,7 @@ impl Metrics {
             .inc();
     }
 
-    /// Sets the number of partitions of `mirror` in each state, also 0.
+    /// Sets the number of partitions of `mirror` in each state, including states with none.
     pub fn count_partitions(&self, mirror: &str, states: impl IntoIterator<Item = PartitionState>) {
         let mut counts = PartitionState::ALL.map(|state| (state, 0_i64));
         for partition_state in states {
@@ -541,7 +541,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_name_stays_text_and_leaves_with_its_mirror() {
+    fn topic_labels_are_escaped_and_removing_a_mirror_removes_its_series() {
         let metrics = Metrics::new("0").unwrap();
         let handles = metrics.partition("m", &TopicPartition::new("a\"\\\n", 0));
         metrics.fetch_requests.with_label_values(&["m"]).inc();
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_counted_apart() {
+    fn each_partition_has_its_own_series() {
         let metrics = Metrics::new("1.2.3").unwrap();
         for (partition, records) in [(0, 10), (1, 20), (2, 0)] {
             metrics
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_left_has_no_series() {
+    fn a_removed_partition_has_no_series() {
         let metrics = Metrics::new("0").unwrap();
         let partition = TopicPartition::new("gone", 3);
         let handles = metrics.partition("m", &partition);
@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn states_without_partitions_read_zero() {
+    fn states_without_partitions_report_zero() {
         let metrics = Metrics::new("0").unwrap();
         metrics.count_partitions("m", [PartitionState::Failed, PartitionState::Failed]);
         metrics.count_partitions("m", [PartitionState::Mirroring]);

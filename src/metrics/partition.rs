@@ -1,8 +1,9 @@
-//! The series that every partition has. Must not keep series of a partition that has left.
+//! The per-partition metrics, such as state and lag, with their own compact storage and text
+//! encoder.
 //!
-//! The crate prometheus keeps name, help and labels with each series, and copies the labels at each
-//! scrape. With thousands of partitions this would be most of the memory of the process. Here a
-//! partition has its labels once.
+//! The prometheus crate stores name, help and labels with each series, and copies the labels at
+//! each scrape. With thousands of partitions, that would be most of the process's memory. Here each
+//! partition stores its labels once.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
@@ -16,7 +17,7 @@ use super::{Metrics, OF_PARTITIONS};
 
 /// A metric that every partition has.
 pub(super) struct PartitionMetric {
-    /// A name that ends with `_total` is that of a counter.
+    /// A name that ends with `_total` makes it a counter.
     pub(super) name: &'static str,
     pub(super) help: &'static str,
     /// `None` if the partition has no such series yet.
@@ -107,7 +108,7 @@ impl PartitionNumbers {
     }
 }
 
-/// The key has the name of the mirror.
+/// Keyed by mirror name and partition.
 type ByMirror = BTreeMap<(String, TopicPartition), PartitionMetrics>;
 
 /// The series of all partitions.

@@ -1,5 +1,5 @@
-//! The macro that turns a table of metrics into the struct `Metrics` and its registration. Must not
-//! know any metric.
+//! The `table!` macro, which turns the list of metrics in `lib.rs` into the struct `Metrics`,
+//! registers each metric with Prometheus, and generates the removal of a mirror's series.
 
 use std::collections::HashMap;
 
