@@ -1,6 +1,6 @@
-//! Reads certificates and keys from PEM files, stores and properties files, decrypts keys, and
-//! reads the name and the expiry date of a certificate. Must not decide which certificates are
-//! trusted.
+//! Reads certificates and private keys from PEM files, JKS or PKCS12 stores and properties files,
+//! and decrypts encrypted keys. It also extracts a certificate's common name and expiry date.
+//! `trusted` decides which server certificates to accept.
 
 use std::io;
 
@@ -19,8 +19,7 @@ use super::secret::{Secret, read_secret};
 use super::store::{self, Chain};
 use super::watched::FileError;
 
-/// The largest certificate file or store that is read. The authorities that a system trusts take
-/// about 200 KiB.
+/// The size limit for a certificate file or store. A system's CA bundle takes about 200 KiB.
 const LARGEST_BUNDLE_BYTES: usize = 16 << 20;
 
 /// The name and the expiry date in a certificate.
@@ -33,7 +32,7 @@ pub struct CertificateFacts {
 }
 
 impl CertificateFacts {
-    /// Reads a certificate; `None` if the bytes are no certificate.
+    /// Reads a certificate. `None` if the bytes are not a certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let common_name = parsed
@@ -48,8 +47,8 @@ impl CertificateFacts {
     }
 }
 
-/// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. No
-/// certificate is an error.
+/// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. Fails if
+/// there are none.
 pub(super) fn read_certificates(
     location: &Location,
 ) -> Result<Vec<CertificateDer<'static>>, FileError> {
@@ -93,8 +92,8 @@ pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
     store::identity(&bytes, password, key_password).map_err(|cause| unusable(location, cause))
 }
 
-/// True for a key store that opens, although [`read_chain`] fails: a JKS store has a password of
-/// its own for its only key.
+/// True for a key store that opens even though [`read_chain`] fails, which means that the only key
+/// of a JKS store has a separate password.
 pub(super) fn has_locked_key(identity: &Identity) -> bool {
     let location = &identity.cert_file;
     match (
@@ -211,7 +210,8 @@ fn pem_blocks(text: &str) -> impl Iterator<Item = (&str, Zeroizing<String>)> {
     })
 }
 
-/// Continued lines of a properties file put PEM on one line.
+/// Restores the line breaks of PEM, which the continuation lines of a properties file join into one
+/// line.
 fn with_line_breaks(text: &str) -> Zeroizing<Vec<u8>> {
     let mut pem = Zeroizing::new(Vec::with_capacity(text.len().saturating_mul(2)));
     for (label, body) in pem_blocks(text) {
@@ -243,8 +243,8 @@ mod tests {
 
     use super::*;
 
-    /// A key of `tests/data/keys`, all made by openssl of the one in `plain.pem`; the password is
-    /// `secret`.
+    /// A key in `tests/data/keys`. openssl derived all of them from the one in `plain.pem`. The
+    /// password is `secret`.
     fn key_file(name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../tests/data/keys")
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_read_however_openssl_encrypts_them() {
+    fn keys_are_decrypted_with_every_supported_openssl_cipher() {
         let plain = read("plain.pem", None).unwrap();
         for name in ["aes-256.pem", "aes-128-sha1.pem", "des3.pem", "scrypt.pem"] {
             assert_eq!(read(name, Some("secret")).as_ref(), Ok(&plain), "{name}");

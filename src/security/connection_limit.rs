@@ -1,6 +1,7 @@
-//! Limits how many connections are open at the same time, in all and from one address. A client
-//! that opens too many connections cannot lock out clients at other addresses, and idle connections
-//! lock out nobody. Must not accept or close connections.
+//! Limits the number of concurrent connections to a listening port, in total and per client
+//! address. A client that opens too many connections cannot lock out clients at other addresses,
+//! and idle connections are evicted to make room. This file only does the accounting: the caller
+//! accepts and closes the connections.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +19,8 @@ pub struct ConnectionLimit {
 
 #[derive(Debug, Default)]
 struct TakenSlots {
-    /// Rises with each event. Its values are the ids of slots, and the times in `idle_since`.
+    /// A logical clock that advances with each event. It supplies the IDs of slots and the times in
+    /// `idle_since`.
     clock: u64,
     slots: BTreeMap<u64, Slot>,
 }
@@ -35,7 +37,7 @@ struct Slot {
 /// close its connection.
 type Eviction = oneshot::Receiver<ConnectionLimitError>;
 
-/// Why a connection is refused or evicted.
+/// Why a connection is rejected or evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionLimitError {
     /// The port has as many connections as it may have.
@@ -51,7 +53,7 @@ pub enum ConnectionLimitError {
 }
 
 impl ConnectionLimit {
-    /// Allows `limit` connections in all, and half of them from one address.
+    /// Allows `limit` connections in total, and half of them from one address.
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_port_evicts_at_the_address_with_the_most_connections() {
+    fn a_full_port_evicts_a_connection_of_the_address_with_the_most_connections() {
         let connection_limit = ConnectionLimit::new(4);
         let mut taken = [1, 2, 2, 3, 4].map(|host| {
             let address = IpAddr::from([10, 0, 0, host]);

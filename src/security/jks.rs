@@ -1,5 +1,6 @@
-//! Reads Java's key store format JKS, as `sun.security.provider.JavaKeyStore` and `KeyProtector`
-//! write it. Must not read files, nor reserve memory for an announced length.
+//! Parses Java's JKS key store format, as `sun.security.provider.JavaKeyStore` and `KeyProtector`
+//! write it. It never allocates memory based on a length field, so a corrupt store cannot exhaust
+//! memory.
 
 use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 use x509_parser::der_parser::parse_der;
@@ -41,13 +42,13 @@ impl<'b> Reader<'b> {
         Some(u32::from_be_bytes(*self.bytes(4)?.first_chunk()?))
     }
 
-    /// Bytes behind a length of two bytes.
+    /// Bytes with a two-byte length prefix.
     fn text(&mut self) -> Option<&'b [u8]> {
         let length = u16::from_be_bytes(*self.bytes(2)?.first_chunk()?);
         self.bytes(length.into())
     }
 
-    /// Bytes behind a length of four bytes.
+    /// Bytes with a four-byte length prefix.
     fn data(&mut self) -> Option<&'b [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
         self.bytes(length)

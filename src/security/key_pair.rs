@@ -1,5 +1,5 @@
-//! Gives a private key the form that ring needs, and knows the keys that ring cannot use. Must not
-//! read files.
+//! Adapts private keys to ring, the cryptography library under rustls. It adds the public point
+//! that Java omits from EC keys, and detects key types that ring does not support.
 
 use std::ops::RangeInclusive;
 
@@ -11,11 +11,11 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::public_key::PublicKey;
 use zeroize::{Zeroize as _, Zeroizing};
 
-/// The keys with which ring signs, in words.
+/// The key types that ring can sign with, for error messages.
 pub(super) const SUPPORTED_KEYS: &str =
     "RSA with 2048 to 4096 bits, EC with P-256 or P-384, or Ed25519";
 
-/// The lengths of these RSA keys in DER, which can put a zero in front.
+/// The modulus lengths of these RSA keys in DER, which may add a leading zero.
 const MODULUS_BYTES: RangeInclusive<usize> = 256..=513;
 
 /// True if the certificate is for a key that is none of [`SUPPORTED_KEYS`].
@@ -36,8 +36,8 @@ pub(super) fn has_unsupported_key(certificate: &[u8]) -> bool {
     }
 }
 
-/// Gives an EC key the public point of its certificate: Java leaves the point out, and ring needs
-/// it. This hides no wrong pair, because ring computes the point again and compares both.
+/// Adds the public point from the certificate to an EC key, because Java omits it and ring needs
+/// it. This cannot hide a mismatched key, because ring recomputes the point and compares the two.
 pub(super) fn with_public_point(
     mut key: PrivateKeyDer<'static>,
     certificate: &[u8],
@@ -51,7 +51,7 @@ pub(super) fn with_public_point(
     PrivateSec1KeyDer::from(complete).into()
 }
 
-/// `None` if the key is no EC key.
+/// `None` if the key is not an EC key.
 fn private_number<'k>(key: &'k PrivateKeyDer<'_>) -> Option<&'k [u8]> {
     // The third field of PKCS #8 wraps the form SEC1, whose second field is the private number.
     let sec1 = match key {
@@ -95,7 +95,7 @@ fn der_element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let length = u8::try_from(parts.iter().map(|part| part.len()).sum::<usize>()).ok()?;
     let mut bytes = Vec::with_capacity(usize::from(length).saturating_add(3));
     bytes.push(tag);
-    // A length from 128 on follows a byte that counts its bytes.
+    // A length of 128 or more is preceded by a byte that gives its size.
     bytes.extend((length >= 0x80).then_some(0x81_u8));
     bytes.push(length);
     for part in parts {

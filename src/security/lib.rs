@@ -1,6 +1,6 @@
-//! Reads secrets, certificates and users from files, and reads them again when the files change.
-//! Wraps streams in TLS, as client and as server. Limits the open connections of a port and of each
-//! address. Must not know Kafka, log in anywhere or open ports.
+//! TLS and secrets, independent of Kafka. This crate reads secrets, certificates and users from
+//! files, and reloads them when the files change. It wraps streams in TLS, as a client and as a
+//! server, and limits the connections to a port, in total and per address.
 
 mod certificate;
 mod connection_limit;

@@ -1,5 +1,5 @@
 //! Reads passwords, keys and tokens from files, properties files and environment variables. A
-//! secret is wiped from memory when it is dropped, and never printed. Must not store secrets.
+//! `Secret` is wiped from memory when it is dropped, and never printed.
 
 use std::fmt;
 use std::fs::File;
@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use truemirror_config::{SecretSource, decode};
 use zeroize::Zeroizing;
 
-/// The longest secret that is read. The limit ends the reading of an endless file, such as
-/// /dev/zero, that is configured by mistake.
+/// The size limit for a secret. It guards against an endless file, such as /dev/zero, that is
+/// configured by mistake.
 const LONGEST_BYTES: u64 = 64 * 1024;
 
-/// A text that is wiped from memory when it is dropped. Its debug output is three stars.
+/// A string that is wiped from memory when it is dropped. Its debug output is `***`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Zeroizing<String>);
 
@@ -48,7 +48,7 @@ pub enum SecretError {
         #[source]
         source: io::Error,
     },
-    /// The file is empty, too large or no text.
+    /// The file is empty, too large or not text.
     #[error("{} does not hold a secret: {what}", path.display())]
     NotASecret {
         /// The file.
@@ -56,7 +56,7 @@ pub enum SecretError {
         /// The reason why the content is invalid.
         what: &'static str,
     },
-    /// The variable is not set, or no text.
+    /// The variable is not set, or is not text.
     #[error("the environment variable {name} is not set")]
     Env {
         /// Its name.
@@ -64,8 +64,7 @@ pub enum SecretError {
     },
 }
 
-/// Reads the secret at `source`, without the line break at the end of a file. Blocks while the file
-/// system does.
+/// Reads the secret at `source`, without a file's trailing line break. Uses blocking file I/O.
 ///
 /// # Errors
 /// See [`SecretError`].
@@ -114,7 +113,7 @@ fn read_secret_file(path: &Path) -> Result<Secret, SecretError> {
 /// Reads a file that may hold a secret. Stops one byte above the limit, so that the caller can tell
 /// that the file is too large.
 pub(super) fn read_file(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    // Reserves all memory first: a buffer that grows would leave a copy of the secret behind.
+    // Reserve all memory first: a growing buffer would leave a copy of the secret in memory.
     let capacity = usize::try_from(LONGEST_BYTES + 1).unwrap_or(0);
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
     File::open(path)?
@@ -128,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_a_file_without_its_last_line_break_and_shows_stars() {
+    fn a_secret_file_is_read_without_its_trailing_newline_and_never_printed() {
         let dir = tempfile::tempdir().unwrap();
         for (content, wanted) in [
             ("hunter2\n", Some("hunter2")),

@@ -1,5 +1,5 @@
-//! Takes trusted certificates, or a key with its chain, out of a JKS or PKCS12 store. Must not read
-//! files. An error continues a sentence that begins with the name of the file.
+//! Extracts trusted certificates, or a private key with its chain, from the bytes of a JKS or
+//! PKCS12 store. Each error is a sentence fragment that the caller appends to the file's name.
 
 use p12_keystore::error::Error as Pkcs12Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
@@ -20,20 +20,20 @@ const UNSUPPORTED: &str = "has a format or a cipher that truemirror does not sup
 /// A certificate with its issuers, and its key.
 pub(super) type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// A kind of Java's stores.
+/// The type of a Java key store or trust store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Store {
     Jks,
     Pkcs12,
 }
 
-/// True if the bytes begin like a store, also like an unsupported store.
+/// True if the bytes begin like a store, even an unsupported one.
 pub(super) fn is_store(bytes: &[u8]) -> bool {
     store_kind(bytes).is_some() || bytes.starts_with(JCEKS_MAGIC)
 }
 
-/// The kind of store that begins with these bytes; nine are enough. The name of a file says little:
-/// keytool writes PKCS12 into `truststore.jks`.
+/// The type of the store that begins with these bytes, of which nine are enough. The file name is
+/// unreliable: keytool writes PKCS12 into `truststore.jks`.
 pub fn store_kind(bytes: &[u8]) -> Option<Store> {
     if bytes.starts_with(jks::MAGIC) {
         return Some(Store::Jks);
@@ -139,7 +139,7 @@ fn only_key<T>(mut keys: impl Iterator<Item = T>) -> Result<T, &'static str> {
     }
 }
 
-/// Like Java, reads a store without a password, and then does not notice changed bytes.
+/// Like Java, this can read a store without a password, but then does not detect corruption.
 fn open_jks<'b>(bytes: &'b [u8], password: Option<&str>) -> Result<Jks<'b>, &'static str> {
     let store = Jks::parse(bytes).ok_or("is a damaged JKS store")?;
     if password.is_some_and(|password| !store.is_intact(password)) {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn key_stores_of_keytool_and_openssl_give_a_key_that_fits_its_chain() {
+    fn key_stores_of_keytool_and_openssl_give_a_key_that_matches_its_chain() {
         let provider = rustls::crypto::ring::default_provider();
         for (name, password, key_password, length) in [
             ("key.jks", SECRET, None, 2),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_cannot_be_used_is_refused_with_the_cause() {
+    fn an_unusable_store_is_rejected_with_the_cause() {
         let guess = Some("guess");
         for (name, password, key_password, wanted) in [
             ("key.jks", guess, SECRET, "the password is wrong"),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_store_is_refused() {
+    fn a_damaged_store_is_rejected() {
         let jks = store("ec-256.jks");
         let pkcs12 = store("ec-384.p12");
         for whole in [&jks, &pkcs12] {

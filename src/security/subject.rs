@@ -1,5 +1,6 @@
-//! Writes the subject of a certificate as Java does (RFC 2253): a broker makes a client's principal
-//! of this text. Must not read files.
+//! Formats the subject of a certificate as Java does (RFC 2253). With mutual TLS, a broker derives
+//! the client's principal from this string, so truemirror needs the same spelling for the ACL
+//! commands that it prints.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};
@@ -69,7 +70,7 @@ mod tests {
 
     /// The expected text is that of Java's `X500Principal.getName()`.
     #[test]
-    fn a_subject_is_written_as_java_writes_it() {
+    fn a_subject_is_formatted_like_java_formats_it() {
         let pem = include_bytes!("../../tests/data/subject.pem");
         let certificate = CertificateDer::from_pem_slice(pem).unwrap();
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Wraps any stream in TLS, as client and as server. Reads certificates and keys again when their
-//! files change. Must not open connections or authorize users.
+//! Wraps any stream in TLS with rustls, as a client and as a server. Certificates and keys are
+//! reloaded when their files change. The caller opens the connection and authorizes users.
 
 use std::io;
 use std::path::PathBuf;
@@ -68,7 +68,7 @@ impl TlsClient {
             .map_err(|error| TlsError::of(error, self.shows_certificate))
     }
 
-    /// Why the files cannot be used. Blocks while the file system does.
+    /// Why the files cannot be used. Uses blocking file I/O.
     #[doc(hidden)]
     pub fn fault(&self) -> Option<FileError> {
         self.config.read().err()
@@ -83,8 +83,8 @@ impl TlsClient {
         subject(identity.cert.first()?)
     }
 
-    /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause
-    /// it. With TLS 1.3 a server refuses our certificate only after the handshake.
+    /// Explains an error on one of our TLS streams after the handshake. `None` if TLS did not cause
+    /// it. With TLS 1.3, a server rejects our certificate only after the handshake.
     pub fn later(&self, error: &io::Error) -> Option<TlsError> {
         let inner = error.get_ref()?.downcast_ref()?;
         Some(TlsError::of_rustls(inner, self.shows_certificate))
@@ -101,7 +101,8 @@ impl TlsServer {
     /// `whose` names the port in the log.
     ///
     /// # Errors
-    /// If the files cannot be used now. If a later change breaks them, the old files stay in force.
+    /// If the files cannot be used now. If a later change breaks them, the previous certificates
+    /// stay in use.
     pub fn new(
         whose: &str,
         tls: &ServerTls,
@@ -134,8 +135,7 @@ impl TlsServer {
             .map_err(|error| TlsError::of(error, shows_certificate))
     }
 
-    /// The name and the expiry date in the certificate that the client showed; `None` if it showed
-    /// none.
+    /// The name and the expiry date in the certificate that the client presented, if any.
     pub fn shown<S>(stream: &server::TlsStream<S>) -> Option<CertificateFacts> {
         let (_, connection) = stream.get_ref();
         connection
@@ -279,7 +279,7 @@ fn mismatch(identity: &Identity, error: &rustls::Error) -> FileError {
     ))
 }
 
-/// Reads the certificates of a file, once as trusted authorities and once as they are in the file.
+/// Reads the certificates of a file, and returns them both as trusted CAs and unchanged.
 fn roots_of(
     location: &Location,
 ) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), FileError> {
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ec_key_without_its_public_point_fits_only_its_own_certificate() {
+    fn an_ec_key_without_its_public_point_matches_only_its_own_certificate() {
         for key in ["ec-256.pem", "ec-256-sec1.pem"] {
             assert_eq!(server_of("ec-256.pem", key), Ok(()), "{key}");
 
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsupported_curve_is_not_called_a_wrong_pair() {
+    fn an_unsupported_curve_is_not_reported_as_a_key_mismatch() {
         let said = server_of("ec-521.pem", "ec-521.pem").unwrap_err();
         assert!(said.ends_with(SUPPORTED_KEYS), "{said}");
     }

@@ -1,4 +1,5 @@
-//! Explains why there is no TLS connection, with the remedy.
+//! Translates TLS handshake failures into messages that tell the operator the likely cause and how
+//! to fix it, such as an untrusted CA, an expired certificate or a port without TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub enum TlsError {
         /// The host as it was given.
         host: String,
     },
-    /// The other side does not answer in TLS.
+    /// The peer does not respond with TLS.
     #[error("the peer does not use TLS on this port")]
     NotTls,
     /// The other side closes the connection during the handshake.
@@ -37,7 +38,7 @@ pub enum TlsError {
         /// The reason why the certificate is invalid.
         why: String,
     },
-    /// The other side refuses the handshake with a TLS alert.
+    /// The peer rejected the handshake with a TLS alert.
     #[error("the peer rejected the TLS handshake ({alert}): {why}")]
     Refused {
         /// The name of the alert.
@@ -54,8 +55,8 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// Explains the error of a handshake. If we have shown no certificate, a refusal may mean that
-    /// the server requires one.
+    /// Explains the error of a handshake. If we have presented no certificate, a rejection may mean
+    /// that the server requires one.
     pub(super) fn of(error: io::Error, has_certificate: bool) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(cause) => Self::of_rustls(cause, has_certificate),
@@ -86,9 +87,9 @@ impl TlsError {
         }
     }
 
-    /// True for a certificate that trust in its authority could mend: it is for this host, and
-    /// valid at this time. The released variant has no field but its text, so the beginning of
-    /// the text tells.
+    /// True if trusting the certificate's CA could fix the error, because the certificate is for
+    /// this host and has not expired. The released variant has only a text field, so this checks
+    /// how the text begins.
     #[doc(hidden)]
     pub fn may_lack_authority(&self) -> bool {
         let Self::Certificate { why } = self else {

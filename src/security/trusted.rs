@@ -1,5 +1,5 @@
-//! Accepts a server's certificate if a trusted authority issued it, or if `ca_file` lists the
-//! certificate itself. Must not read files.
+//! Verifies a server's TLS certificate. It accepts the certificate if a trusted CA issued it, or if
+//! `ca_file` lists the certificate itself, as is common with self-signed broker certificates.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 #[derive(Debug)]
 pub(super) struct Trusted {
     pub(super) authorities: Arc<WebPkiServerVerifier>,
-    /// The certificates of `ca_file`, which a broker may present itself. A self-signed certificate
-    /// is its own authority. Most of them are marked as certificates of an authority, and the usual
-    /// check refuses such a certificate from a server.
+    /// The certificates in `ca_file`, which a broker may present directly. A self-signed
+    /// certificate is its own CA. Most of them are marked as CA certificates, which the usual check
+    /// rejects from a server.
     pub(super) listed: Vec<CertificateDer<'static>>,
     /// `verify_hostname = false`
     pub(super) any_host: bool,
@@ -108,8 +108,8 @@ fn check_listed(
 }
 
 impl Trusted {
-    /// Judges a certificate that is not for `host`. The host is checked last, so everything else
-    /// about the certificate is valid.
+    /// Decides about a certificate that is not for `host`. The host is checked last, so everything
+    /// else about the certificate is valid.
     fn judge_other_host(
         &self,
         certificate: &CertificateDer<'_>,
@@ -155,7 +155,7 @@ impl ServerCertVerifier for Trusted {
         };
 
         match outcome {
-            // A certificate that is marked as an authority's is refused with `Other`.
+            // A certificate that is marked as a CA is rejected with `Other`.
             Err(Error::InvalidCertificate(
                 why @ (CertificateError::UnknownIssuer | CertificateError::Other(_)),
             )) => match SelfSigned::of(end_entity) {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listed_certificate_is_taken_for_its_names_while_it_is_valid() {
+    fn a_listed_certificate_is_accepted_for_its_host_names_while_it_is_valid() {
         const BEFORE: u64 = 1_700_000_000;
         const WITHIN: u64 = 1_780_000_000;
         const AFTER: u64 = 1_900_000_000;
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_that_only_java_accepts_get_their_cause() {
+    fn certificates_that_only_java_accepts_are_rejected_with_a_specific_cause() {
         let key = KeyPair::generate().unwrap();
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

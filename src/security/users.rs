@@ -1,5 +1,6 @@
-//! Reads the users who may log in at the listener, and their roles, from a TOML file with a table
-//! for each user. Must not store passwords, nor tell a client which users exist.
+//! Reads the users file: the users who may authenticate to truemirror's listener, and their roles.
+//! It is a TOML file with one table for each user, and holds SCRAM credentials instead of
+//! passwords. A client cannot find out which users exist.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +19,7 @@ use super::watched::{FileError, Watched};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Another sidecar: reads and writes states, and forwards requests of operators.
+    /// Another truemirror process: reads and writes states, and forwards operators' requests.
     Peer,
     /// May start, pause, resume, stop, recover and delete, and see everything.
     Operator,
@@ -40,7 +41,7 @@ impl Role {
     }
 }
 
-/// The roles of a client that has logged in, or that needs no login.
+/// The roles of a client that has authenticated, or that needs no authentication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Roles {
     peer: bool,
@@ -49,7 +50,7 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Every role, for clients of a listener that asks for no login.
+    /// Every role, for clients of a listener that requires no authentication.
     pub const EVERY: Self = Self {
         peer: true,
         operator: true,
@@ -91,7 +92,7 @@ impl FromIterator<Role> for Roles {
 pub struct User {
     /// The user's roles.
     pub roles: Roles,
-    /// The SCRAM credential of the user's password. A user without a credential logs in with a
+    /// The SCRAM credential of the user's password. A user without one authenticates with a
     /// certificate.
     pub credential: Option<ScramCredential>,
 }
@@ -121,7 +122,7 @@ pub enum UsersError {
         #[source]
         source: std::io::Error,
     },
-    /// It is too large, or no text.
+    /// It is too large, or not text.
     #[error("{path} is not a valid users file: {what}")]
     NotUsers {
         /// The file.
@@ -172,7 +173,7 @@ impl Users {
     /// Reads a users file, and reads it again when it changes.
     ///
     /// # Errors
-    /// If the file cannot be used now. If a later change breaks it, the old users stay in force.
+    /// If the file cannot be used now. If a later change breaks it, the previous users stay in use.
     pub fn open(path: &Path) -> Result<Arc<Watched<Self>>, FileError> {
         let file = path.to_owned();
         Watched::open("users file", vec![path.to_owned()], move || {
@@ -180,7 +181,7 @@ impl Users {
         })
     }
 
-    /// Reads the file. Blocks while the file system does.
+    /// Reads the file, with blocking I/O.
     ///
     /// # Errors
     /// See [`UsersError`].
@@ -264,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_users_gives_roles() {
+    fn a_users_file_assigns_roles_to_users() {
         let iterations = Iterations::new(4_096).unwrap();
         let credential =
             ScramCredential::derive(ScramHash::Sha512, "hunter2", [7; SALT_BYTES], iterations)
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_has_its_position_and_no_secret() {
+    fn an_error_in_the_users_file_shows_its_position_but_no_secret() {
         for (text, wanted) in [
             ("[alice]\nroles = []\n", "user \"alice\" has no roles"),
             (

@@ -1,5 +1,7 @@
-//! Builds a value from files, and builds it again when the files change. While the new files are
-//! broken, the old value stays in use. Must not interpret the files.
+//! `Watched` holds a value that is built from files, such as a TLS configuration, and rebuilds it
+//! when the files change. It checks the files' metadata on each read. While the new files are
+//! invalid, the old value stays in use, so certificates and secrets can be rotated without a
+//! restart.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -18,7 +20,7 @@ pub struct FileError {
 }
 
 impl FileError {
-    /// A fault with the message of an error and of its causes.
+    /// Builds the message from an error and its causes.
     pub fn new(error: &(dyn std::error::Error + 'static)) -> Self {
         Self::of(chain(error).to_string())
     }
@@ -100,7 +102,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     /// Like `new`, but reads the files at once and fails if they cannot be used.
     ///
     /// # Errors
-    /// The fault of the files.
+    /// If the files cannot be used.
     pub fn open(
         what: &str,
         files: Vec<PathBuf>,
@@ -111,11 +113,11 @@ impl<T: Send + Sync + 'static> Watched<T> {
         Ok(Arc::new(watched))
     }
 
-    /// The value of the files as they are now. If they cannot be used, the last good value. Blocks
-    /// while the file system does: see [`Self::current`].
+    /// The value for the current files, or the last good value if they cannot be used. Uses
+    /// blocking file I/O: see [`Self::current`].
     ///
     /// # Errors
-    /// The fault of the files, if there is no good value yet.
+    /// The error of the files, if there is no good value yet.
     pub fn read(&self) -> Result<Arc<T>, FileError> {
         let mut last_build = self
             .last_build
@@ -123,8 +125,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
             .unwrap_or_else(PoisonError::into_inner);
         let stamps: Stamps = self.files.iter().map(stamp).collect();
 
-        // After a fault, build again even if the files are the same. The cause may be elsewhere,
-        // for example too many open files.
+        // After an error, rebuild even if the files are unchanged. The cause may be elsewhere, for
+        // example too many open files.
         if last_build.stamps.as_ref() != Some(&stamps) || last_build.fault.is_some() {
             let fault = self.build_again(&last_build).err();
             *last_build = LastBuild {
@@ -162,7 +164,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
         Ok(())
     }
 
-    /// The last good value, without a look at the files; `None` if there is none yet.
+    /// The last good value, without checking the files. `None` if there is none yet.
     pub fn last(&self) -> Option<Arc<T>> {
         let built = self.built.read().unwrap_or_else(PoisonError::into_inner);
         built.clone()
@@ -185,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_file_leaves_the_value_before_and_a_whole_one_replaces_it() {
+    fn an_invalid_file_keeps_the_previous_value_and_a_valid_one_replaces_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("number");
         let file = path.clone();
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_may_be_read_from_now_on_is_read() {
+    fn a_change_of_file_permissions_counts_as_a_change() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
