@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_turn_wins_even_if_an_older_one_mirrored_further() {
+    fn the_latest_history_defines_the_common_records_even_if_it_is_shorter() {
         let fact = |author, round, copied_end, log_end| AuthoredTurn {
             history: history(round, 0, copied_end, log_end),
             author,
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_and_client_writes_apply_only_to_offsets_from_before_the_turn() {
+    fn own_retention_and_client_writes_affect_only_offsets_before_mirroring_began() {
         for (shared, removable_below, clients_below) in [
             (CommonRecords::default(), 0, 0),
             (

@@ -108,7 +108,7 @@ fn plan_topic(link: Link, topic: TopicFacts) -> TopicPlan {
 }
 
 #[test]
-fn turn_numbers_decide_the_action_when_no_command_is_recorded() {
+fn the_direction_is_derived_from_the_state_records_of_version_0_3_0() {
     use Link::{Mutual, NeverRan, OneSided, OtherCluster, Unreadable};
     let restoring = TopicValue {
         write_denied: true,
