@@ -828,8 +828,8 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Runs a Java tool of this Kafka version and returns what it printed; panics when it fails or
-    /// takes over 120 s.
+    /// Runs a Java tool of this Kafka version and returns what it printed. Panics if it fails or
+    /// hangs.
     pub async fn tool(&self, class: &str, args: &[&str]) -> String {
         let (mut child, out) = self.start_tool(class, args);
         let ended = process::wait_for_exit(&mut child).await;
