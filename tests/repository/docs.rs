@@ -512,10 +512,11 @@ fn every_documented_failure_reason_exists_in_the_source_code() {
             .filter_map(move |line: &str| line.strip_prefix(start))
     };
     let labels: BTreeSet<_> = lines("- Label: ").flat_map(code_spans).collect();
-    let texts = lines("- Text: ").flat_map(code_spans);
-    let mut faults: Vec<_> = texts
+    let phrases = "tests/with_brokers/states/remedies/phrases.txt";
+    let mut faults: Vec<_> = code_spans(&read(phrases))
+        .into_iter()
         .filter(|text| !said.contains(&without_numbers(text)))
-        .map(|text| format!("docs/reference/reasons.md: {text:?} is never said"))
+        .map(|text| format!("{phrases}: {text:?} is never said"))
         .collect();
     let codes: BTreeSet<_> = Code::ALL.iter().map(|code| code.name()).collect();
     // A message of `status` prints its own instructions, so it has only a row.
