@@ -241,7 +241,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn truemirror_finds_its_late_request_unless_the_copy_is_equal() {
+    async fn a_misplaced_append_is_detected_unless_the_logs_are_still_equal() {
         let (source, partition) = tokio::join!(source_with_transactions(), Partition::start());
         let destination = &partition.cluster;
         let mut replication = Replication::of(&partition).await;

@@ -183,7 +183,6 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn before_kafka_3_8_control_records_need_cluster_action() {
-        // Kafka's numbers.
         let (source, _) = shared_pair().await;
         let options = ClusterOptions {
             client_protocol: "SASL_PLAINTEXT".into(),

@@ -102,7 +102,7 @@ async fn wait_restored(cluster: &KafkaCluster, topic: &str, retention_ms: &str) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_under_load() {
+async fn recreating_a_topic_under_load_removes_a_foreign_record_and_resumes_mirroring() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

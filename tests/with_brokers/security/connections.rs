@@ -861,7 +861,7 @@ async fn allow(cluster: &KafkaCluster, topic: &str, operations: &[i8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
+async fn a_missing_permission_blocks_only_its_operation_until_it_is_granted() {
     let authority = Authority::new("directory");
     let source = cluster("acl-source", "SASL_PLAINTEXT", |options| {
         with_sasl(options).with(

@@ -29,7 +29,7 @@ fn alter(mut batches: &mut [u8], text: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copied_record_that_is_another_than_the_sources_is_found() {
+async fn background_verification_finds_a_record_that_differs_from_the_source() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

@@ -155,7 +155,7 @@ async fn a_takeover_truncates_all_replicas_and_keeps_the_replica_assignment() {
 
 /// A transaction that lost only its end would block its partition forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_goes_as_a_whole() {
+async fn a_truncation_removes_a_transaction_completely() {
     let (source, _) = shared_pair().await;
     let lent = three_sources().await;
     let brokers = lent.source;

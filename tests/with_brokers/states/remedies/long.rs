@@ -234,7 +234,6 @@ async fn raising_prefix_limit_recovers_a_log_with_a_high_start_offset() {
 
 #[tokio::test]
 async fn granting_each_reported_permission_on_the_destination_resumes_mirroring() {
-    // Kafka's numbers.
     let lent = guarded_pair().await;
     let pair @ (source, destination) = (lent.source, lent.destination);
     let topic = filled(source, &[]).await;

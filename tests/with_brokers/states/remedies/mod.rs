@@ -26,16 +26,16 @@ use crate::support::steps::{arrives, end, end_of, produce, restart, start, wait_
 /// the test's name.
 #[rustfmt::skip]
 const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 12] = [
-    ("an append was in flight", "brokers/returning_leader", "truemirror_finds_its_late_request"),
+    ("an append was in flight", "brokers/returning_leader", "a_misplaced_append_is_detected"),
     ("changed by another writer", "states/commands", "a_failure_and_its_reason_survive"),
     ("the destination topic was deleted", "states/commands", "a_failure_and_its_reason_survive"),
-    ("is not equal to the source at offset", "verification/background", "a_copied_record_that_is_another"),
-    ("being deleted and created anew", "failback/recreate", "a_foreign_record_goes_with_its_topic"),
+    ("is not equal to the source at offset", "verification/background", "background_verification_finds_a_record"),
+    ("being deleted and created anew", "failback/recreate", "recreating_a_topic_under_load"),
     ("waits at an obstacle", "failback/removal", "nothing_is_deleted_before"),
-    ("are to be removed", "failback/takeover/mod", "a_transaction_goes_as_a_whole"),
-    ("removes records that only the destination topic has", "failback/takeover/long/mod", "the_way_back_after"),
-    ("the source refuses Fetch", "security/connections", "a_missing_right_stops"),
-    ("DescribeConfigs", "security/connections", "a_missing_right_stops"),
+    ("are to be removed", "failback/takeover/mod", "a_truncation_removes_a_transaction"),
+    ("removes records that only the destination topic has", "failback/takeover/long/mod", "a_failback_after_a_failover"),
+    ("the source refuses Fetch", "security/connections", "a_missing_permission_blocks_only"),
+    ("DescribeConfigs", "security/connections", "a_missing_permission_blocks_only"),
     ("the destination refuses the batch", "records/batches", "records_without_keys_from_before"),
     ("does not support WriteTxnMarkers", "states/remedies/mod", "a_destination_without_control_records"),
 ];

@@ -85,7 +85,7 @@ async fn a_takeover_works_with_brokers_that_cannot_cordon_log_directories() {
 
 /// The old source has records that nobody has mirrored, and the new one has others.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_way_back_after_a_failover_copies_only_the_difference() {
+async fn a_failback_after_a_failover_copies_only_the_difference() {
     let lent = three_sources().await;
     let old = lent.source;
     let new = lent.destination;
