@@ -13,11 +13,11 @@ const FILL_METHOD: &str = "method = \"takeover\"   # speeds up old and transacti
 /// The settings of each process.
 pub(super) fn process_tables() -> String {
     format!(
-        r"# Commands (listener.bind, {LISTENER_BIND}) and the page (http.bind, {HTTP_BIND}) have no login.
-# Only the host of a process reaches them, and each user of that host can switch and fail over.
+        r"# Commands (listener.bind, {LISTENER_BIND}) and the status page (http.bind, {HTTP_BIND}) require no authentication.
+# They are reachable only from the local host, where any user can run a switch or a failover.
 
 [log]
-hide_records = true   # keys and values of records stay out of logs, reasons and the output of commands
+hide_records = true   # keeps record keys and values out of logs, error messages and command output
 "
     )
 }
@@ -63,8 +63,8 @@ pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
 # {fence}
 fence_standby = {has_fence}
 {keep_deleted}
-# Both sites run this file. At {name}, the two clusters change places. The keys of a site win over those above.
-# After a failover, the pair repairs the standby without asking. With on_divergence = "fail" it removes nothing.
+# Both sites use this file. At {name}, source and destination are swapped. A [site] section overrides the settings above.
+# After a failover, truemirror repairs the standby automatically. With on_divergence = "fail", it removes no records.
 {standby_table}
 {active_table}{way_back}"#,
         fence = decisions::write_fence(draft, standby),
@@ -103,7 +103,7 @@ fn site_table(cluster: &Detected) -> String {
 pub(super) fn takeover_lines(cluster: &Detected, prefix: &str) -> String {
     let Some(keys) = &cluster.takeover else {
         return format!(
-            "# {BENEFIT}\n# That needs destination.takeover, on_divergence = \"truncate\" and \
+            "# {BENEFIT}\n# This requires destination.takeover, on_divergence = \"truncate\" and \
              mirror.fill.method = \"takeover\".\n"
         );
     };

@@ -38,13 +38,13 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
         .collect();
 
     format!(
-        r#"# Written by truemirror init. truemirror.example.toml has every key with its default.
-# After a change, run truemirror check. A running truemirror puts changed [[mirror]] tables in force at once.
+        r#"# Written by truemirror init. truemirror.example.toml lists every setting with its default.
+# After a change, run truemirror check. Changes to [[mirror]] sections apply without a restart.
 
 {process}
-[destination]   # the standby at the first start: {to}
+[destination]   # initially the standby: {to}
 {name}bootstrap_servers = {to_servers}
-# broker_id = 1   # for one process beside each broker: the id of its broker. Here: {brokers}
+# broker_id = 1   # if each broker's host runs a process: the id of the local broker. Brokers: {brokers}
 {takeover}
 [destination.security]
 {to_keys}
@@ -101,15 +101,15 @@ fn mirror_tables(draft: &Draft) -> String {
         r#"[[mirror]]
 name = {name}   # in metrics, and for --mirror
 {refresh}
-[mirror.source]   # the active cluster at the first start: {from}
+[mirror.source]   # initially the active cluster: {from}
 {from_name}bootstrap_servers = {from_servers}
 {cluster_id}
 [mirror.source.security]
 {from_keys}
 [mirror.topics]
-on_unselected = "keep"   # a topic that drops out of include gets no more records, and its copy stays read-only
+on_unselected = "keep"   # if include no longer matches a topic, mirroring ends and the mirrored topic stays read-only
 {topic_keys}# {new_topics}
-# Each entry is a regular expression for whole names. ".*" includes all topics, including future ones.
+# Each entry is a regular expression that must match the whole topic name. ".*" includes all topics, including future ones.
 include = [
 {included}]
 {left_out}{groups}"#,
@@ -329,7 +329,7 @@ mod tests {
             "  'orders\\.eu',   # 3 partitions\n",
             "  \"pay.*|x\",   # 2 partitions\n",
             "# Not included: __audit, orders-eu\n",
-            "the id of its broker. Here: 1 at us:9092\n",
+            "the id of the local broker. Brokers: 1 at us:9092\n",
         ] {
             assert!(text.contains(line), "{line}{text}");
         }
