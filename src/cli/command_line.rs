@@ -233,7 +233,7 @@ pub enum Command {
     /// TRUEMIRROR_STATE (active or moving), TRUEMIRROR_CLUSTER (the last active cluster) and
     /// TRUEMIRROR_GENERATION. If it fails or takes over a minute, it runs again.
     ///
-    /// If the sites are silent, do not know, or report a conflict, the last choice stays. The
+    /// If the sites are unreachable, undecided or in conflict, the last choice stays. The
     /// command needs no Kafka credentials, and never starts a failover.
     #[command(after_help = help::FOLLOW_HELP)]
     Follow(FollowArgs),

@@ -308,10 +308,10 @@ impl HeartbeatTask {
                     return;
                 }
                 Ok(response) => {
-                    debug!(broker = self.id.0, code = %response.error_code, "heartbeat refused");
+                    debug!(broker = self.id.0, code = %response.error_code, "the controller rejected a broker heartbeat");
                 }
                 Err(error) => {
-                    debug!(broker = self.id.0, %error, "heartbeat received no response")
+                    debug!(broker = self.id.0, %error, "the controller did not respond to a broker heartbeat")
                 }
             }
 

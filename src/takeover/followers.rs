@@ -135,12 +135,12 @@ async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Log
                 let logs = Arc::clone(&logs);
                 connections.spawn(async move {
                     let end = serve(stream, &admission, &logs).await;
-                    debug!(%peer, ?end, "connection for followers ends");
+                    debug!(%peer, ?end, "follower connection closed");
                     drop(permit);
                 });
             }
             Err(error) => {
-                debug!(%error, "the port for followers cannot accept a connection");
+                debug!(%error, "cannot accept a follower connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -101,7 +101,7 @@ impl Cohort<'_> {
                     warn!(%error, "takeover aborted: truemirror is handing the partitions back");
                     self.give_up(&error);
                 }
-                Err(error) => debug!(%error, "the partitions cannot be given back yet"),
+                Err(error) => debug!(%error, "cannot hand the partitions back to the brokers yet"),
             }
 
             if begun_at.elapsed() > RETURN_LIMIT {
@@ -129,7 +129,7 @@ impl Cohort<'_> {
                 partitions = outcomes.len(),
                 failed,
                 took = ?begun_at.elapsed(),
-                "partitions given back"
+                "partitions handed back"
             );
         }
         outcomes
@@ -167,7 +167,7 @@ impl Cohort<'_> {
         let logs = self.lead.map(|leadership| leadership.logs);
         match self.partitions.iter_mut().find(|taken| taken.key() == key) {
             Some(taken) if taken.is_load() => {
-                debug!(%error, "one partition leaves the takeover");
+                debug!(%error, "partition dropped from the takeover");
                 taken.end(Err(error), logs);
                 Ok(())
             }
@@ -317,7 +317,7 @@ impl Cohort<'_> {
                 match check.await {
                     Ok(()) => {}
                     Err(TakeoverError::Passing(reason)) => {
-                        debug!(%broker, reason, "the uploads of a follower are not known yet");
+                        debug!(%broker, reason, "the follower has not reported its last tiered offset yet");
                         continue 'partitions;
                     }
                     Err(refused) => return Err(refused),
@@ -492,7 +492,7 @@ impl Cohort<'_> {
         for (partition, refusal) in refusals {
             if let Some(key) = self.find_taken(&partition).map(TakenPartition::key) {
                 let message = format!(
-                    "the destination refuses to change the replicas of {partition}: {refusal}"
+                    "the destination rejected a change to the replicas of {partition}: {refusal}"
                 );
                 self.fail(key, TakeoverError::Passing(message))?;
             }

@@ -272,7 +272,7 @@ impl Takeover {
             broker = self.broker_id().0,
             partitions = taken.len(),
             first,
-            "an earlier process has left partitions behind: truemirror gives them back to their \
+            "an interrupted takeover has left partitions on truemirror; handing them back to their \
              brokers"
         );
         self.cohort(taken, None).run().await
@@ -388,7 +388,7 @@ impl Takeover {
         info!(
             broker = self.broker_id().0,
             cordons = broker.cordons,
-            "registered as a broker"
+            "registered as a broker for a takeover"
         );
 
         let mut partitions = work.partitions();
@@ -435,7 +435,7 @@ impl Takeover {
             }
             RegistrationWork::Loads(loads) => {
                 if let Err(error) = given_back {
-                    warn!(%error, "partitions of an earlier process are not given back yet");
+                    warn!(%error, "cannot hand back the partitions of an interrupted takeover yet");
                 }
                 Ok(Box::pin(self.lead_loads(loads, lead)).await)
             }
@@ -471,7 +471,7 @@ impl Takeover {
             warn!(
                 broker = self.broker_id().0,
                 %error,
-                "truemirror stays registered as a fenced broker"
+                "cannot unregister after the takeover, so truemirror remains a fenced broker"
             );
         }
     }

@@ -272,7 +272,7 @@ impl Strays<'_> {
                 let replicas = without_us(us, old_replicas, &brokers, number);
                 warn!(
                     topic = %partition.topic, partition = partition.partition, ?replicas,
-                    "new partition was placed on truemirror: it is moved to real brokers"
+                    "the controller assigned a new partition to truemirror; reassigning it to the real brokers"
                 );
                 let is_empty = old_replicas.len() == 1;
                 Move { replicas, is_empty }
@@ -294,7 +294,7 @@ impl Strays<'_> {
 
         Err(TakeoverError::Passing(match refusals.first() {
             Some((partition, refusal)) => {
-                format!("the destination refuses to move {partition}: {refusal}")
+                format!("the destination rejected the reassignment of {partition}: {refusal}")
             }
             None => format!("the move of {first_stray} away from broker {us} has not ended"),
         }))

@@ -82,7 +82,7 @@ pub(super) async fn check_replica(
     } = cut;
     let refused = |cause: Uncuttable| {
         TakeoverError::Refused(format!(
-            "{partition} has tiered storage and cannot be cut at offset {from}: {cause}; set \
+            "{partition} has tiered storage and cannot be truncated at offset {from}: {cause}; set \
              on_divergence = \"recreate\", then run truemirror recover"
         ))
     };

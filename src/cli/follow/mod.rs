@@ -43,7 +43,7 @@ pub struct FollowArgs {
     /// A file with the token of http.token_file
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// The certificate authorities of HTTPS endpoints. Default: those of the system
+    /// The CAs of HTTPS endpoints. Default: the system's CAs
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// The program to run, with its arguments

@@ -225,7 +225,7 @@ pub(super) fn rescue_error(
             &[["--topic", &prefix], PREFIXED].concat(),
         );
         StepError::refusal(format!(
-            "{UNSAVED}: a right on the rescue topic {rescue_topic} is missing; {rights}"
+            "{UNSAVED}: a permission on the rescue topic {rescue_topic} is missing; {rights}"
         ))
     };
 
@@ -251,7 +251,7 @@ pub(super) fn rescue_error(
         } => match ErrorCode(code) {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => denied(),
             code => StepError::refusal(format!(
-                "{UNSAVED}: the destination refuses them in the rescue topic {rescue_topic}: \
+                "{UNSAVED}: the destination rejects them in the rescue topic {rescue_topic}: \
                  {code}; look at its configs, such as max.message.bytes"
             )),
         },

@@ -8,7 +8,7 @@ use truemirror_domain::side::Side;
 
 use super::needed::Extras;
 
-/// The flags of `check` about rights.
+/// The flags of `check` about permissions.
 #[derive(Clone, Debug, Default, Args)]
 pub struct GrantFlags {
     /// Print only the commands that grant all permissions for this configuration

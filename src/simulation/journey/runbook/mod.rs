@@ -331,7 +331,7 @@ impl<'w> Operator<'w> {
             return;
         }
 
-        if !reason.contains("cannot be cut") {
+        if !reason.contains("cannot be truncated") {
             return;
         }
         assert!(

@@ -16,7 +16,7 @@ use crate::support::status::{count, hold_to, seed};
 
 const PARTITIONS: i32 = 4;
 
-const RETURNED: &str = "partitions given back";
+const RETURNED: &str = "partitions handed back";
 
 const LIMIT: Duration = Duration::from_secs(15);
 

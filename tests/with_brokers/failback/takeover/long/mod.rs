@@ -158,7 +158,7 @@ async fn a_failback_after_a_failover_copies_only_the_difference() {
     for (kept, found) in kept.zip(&found) {
         assert_eq!(format!("{kept:?}"), format!("{found:?}"));
     }
-    eprintln!("{:#?}", back.log_lines_with(&["partitions given back"]));
+    eprintln!("{:#?}", back.log_lines_with(&["partitions handed back"]));
     let cuts = back.log_lines_with(&[
         "WARN",
         "truncating the records that exist only on the destination",
