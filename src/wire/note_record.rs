@@ -69,51 +69,6 @@ const ONLY_PLACE: i32 = 0;
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
 
-const KINDS: [NoteKind; 42] = [
-    NoteKind::Ended,
-    NoteKind::FirstEnds,
-    NoteKind::Repaired,
-    NoteKind::RepairAllowed,
-    NoteKind::FenceRemoved,
-    NoteKind::Acknowledged,
-    NoteKind::LateStart,
-    NoteKind::OldEnds,
-    NoteKind::Began,
-    NoteKind::Chosen,
-    NoteKind::Quota,
-    NoteKind::Compacted,
-    NoteKind::Stop,
-    NoteKind::Selection,
-    NoteKind::CommitsAhead,
-    NoteKind::Returned,
-    NoteKind::ActiveFrom,
-    NoteKind::Expired,
-    NoteKind::ExcessBytes,
-    NoteKind::LimitRaised,
-    NoteKind::Replicas,
-    NoteKind::OtherStateTopic,
-    NoteKind::Differences,
-    NoteKind::Switched,
-    NoteKind::Finished,
-    NoteKind::MirrorFinished,
-    NoteKind::FailoverOffsets,
-    NoteKind::SourceRetention,
-    NoteKind::ConfigMismatches,
-    NoteKind::FailoverTime,
-    NoteKind::EarlyRescue,
-    NoteKind::UnreadEndsAccepted,
-    NoteKind::Unmirrored,
-    NoteKind::KeptCopy,
-    NoteKind::OldRecords,
-    NoteKind::Revived,
-    NoteKind::Resumed,
-    NoteKind::SourceWiped,
-    NoteKind::LeftFence,
-    NoteKind::ReadFence,
-    NoteKind::EpochsNotRaised,
-    NoteKind::TakenBack,
-];
-
 const fn type_id_of(kind: NoteKind) -> i16 {
     match kind {
         NoteKind::Ended => 30,
@@ -175,7 +130,9 @@ pub(crate) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<(NoteKey, Option<Note>), StateRecordError> {
-    let kind = KINDS.into_iter().find(|kind| type_id_of(*kind) == type_id);
+    let kind = NoteKind::ALL
+        .into_iter()
+        .find(|kind| type_id_of(*kind) == type_id);
     let kind = kind.ok_or(StateRecordError::UnknownType(type_id))?;
 
     let key_of_type_10 = with_type(key, INHERITED);

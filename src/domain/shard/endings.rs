@@ -57,7 +57,7 @@ impl Draft<'_> {
         let is_finished = self.is_finished(&ended.mirror, &ended.topic);
         self.remove_notes(|key| {
             (&key.mirror, &key.topic) == (&ended.mirror, &ended.topic)
-                && !(is_finished && key.kind.outlives_finish())
+                && !(is_finished && key.kind.lifetime().outlives_finish())
         });
     }
 }

@@ -80,7 +80,7 @@ impl Draft<'_> {
     /// with an unfinished topic.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.leave_finished_to_clients(mirror);
-        self.remove_notes(|key| key.mirror == *mirror && !key.kind.outlives_mirror());
+        self.remove_notes(|key| key.mirror == *mirror && !key.kind.lifetime().outlives_mirror());
         self.remove_commands(mirror);
 
         let keys = self.keys_of(mirror);

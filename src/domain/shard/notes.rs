@@ -130,48 +130,16 @@ impl Draft<'_> {
 
     /// Removes the notes that a stop or a start of the topic makes obsolete. `desired` is the new
     /// state.
-    ///
-    /// After a stop, clients may write to the topic. So an approval to repair, or an operator's
-    /// choice of a side, must not carry over to the next time it is mirrored. A start begins a new
-    /// copy, to which the progress, size, stop and acknowledgement of the previous one do not
-    /// apply.
     pub(super) fn outdate_notes(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
         desired: DesiredState,
     ) {
-        let notes: &[NoteKind] = if desired == DesiredState::Stopped {
-            &[
-                NoteKind::FenceRemoved,
-                NoteKind::Repaired,
-                NoteKind::RepairAllowed,
-                NoteKind::Chosen,
-                NoteKind::Returned,
-                // An older version leaves this note at a start. A switch sets it after its stop.
-                NoteKind::Switched,
-                NoteKind::UnreadEndsAccepted,
-                NoteKind::EpochsNotRaised,
-            ]
-        } else {
-            &[
-                NoteKind::FenceRemoved,
-                NoteKind::FirstEnds,
-                NoteKind::Acknowledged,
-                NoteKind::Stop,
-                NoteKind::ActiveFrom,
-                NoteKind::ExcessBytes,
-                NoteKind::FailoverTime,
-                NoteKind::ConfigMismatches,
-                NoteKind::Revived,
-                NoteKind::Switched,
-                NoteKind::UnreadEndsAccepted,
-                NoteKind::EpochsNotRaised,
-            ]
-        };
-
-        for note in notes {
-            self.remove_note(note.of(mirror, topic));
+        for kind in NoteKind::ALL {
+            if kind.lifetime().ends_with(desired) {
+                self.remove_note(kind.of(mirror, topic));
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ pub mod group_records;
 pub mod late_start;
 pub mod leader_epochs;
 pub mod log_offsets;
+pub mod note_lifetime;
 pub mod notes;
 pub mod permit;
 pub mod retention;

@@ -396,22 +396,51 @@ pub enum NoteKind {
 }
 
 impl NoteKind {
-    /// True if the note stays when its mirror is deleted, because a failback or a replay needs it.
-    pub const fn outlives_mirror(self) -> bool {
-        matches!(
-            self,
-            Self::LateStart | Self::Compacted | Self::EarlyRescue | Self::OldRecords
-        )
-    }
-
-    /// True if the note stays when the other records of a finished topic are removed.
-    pub const fn outlives_finish(self) -> bool {
-        self.outlives_mirror()
-            || matches!(
-                self,
-                Self::Finished | Self::LeftFence | Self::LimitRaised | Self::ReadFence
-            )
-    }
+    /// Only these kinds can be decoded, so a new kind must be added here.
+    pub const ALL: [Self; 42] = [
+        Self::Ended,
+        Self::FirstEnds,
+        Self::Repaired,
+        Self::RepairAllowed,
+        Self::FenceRemoved,
+        Self::Acknowledged,
+        Self::LateStart,
+        Self::OldEnds,
+        Self::Began,
+        Self::Chosen,
+        Self::Quota,
+        Self::Compacted,
+        Self::Stop,
+        Self::Selection,
+        Self::CommitsAhead,
+        Self::Returned,
+        Self::ActiveFrom,
+        Self::Expired,
+        Self::ExcessBytes,
+        Self::LimitRaised,
+        Self::Replicas,
+        Self::OtherStateTopic,
+        Self::Differences,
+        Self::Switched,
+        Self::Finished,
+        Self::MirrorFinished,
+        Self::FailoverOffsets,
+        Self::SourceRetention,
+        Self::ConfigMismatches,
+        Self::FailoverTime,
+        Self::EarlyRescue,
+        Self::UnreadEndsAccepted,
+        Self::Unmirrored,
+        Self::KeptCopy,
+        Self::OldRecords,
+        Self::Revived,
+        Self::Resumed,
+        Self::SourceWiped,
+        Self::LeftFence,
+        Self::ReadFence,
+        Self::EpochsNotRaised,
+        Self::TakenBack,
+    ];
 
     /// The key of this note about a whole mirror.
     pub fn of_mirror(self, mirror: &Arc<str>) -> NoteKey {
