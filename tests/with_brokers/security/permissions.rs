@@ -211,8 +211,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn all_sync_jobs_work_with_the_printed_grants_through_kills_and_freezes()
-     {
+    async fn all_sync_jobs_work_with_the_printed_grants_through_kills_and_freezes() {
         let _turn = quotas::TURN.lock().await;
         let authority = Authority::new("jobs");
         let side = async |name: &str| {

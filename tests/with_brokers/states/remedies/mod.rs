@@ -51,10 +51,15 @@ fn every_failure_reason_in_the_manual_has_a_test() {
     let rows = phrases.lines().filter_map(|line| line.split_once(": "));
     let (codes, cells): (Vec<&str>, Vec<&str>) = rows.unzip();
 
-    let documented = failures.lines().filter_map(|line| line.strip_prefix("#### "));
+    let documented = failures
+        .lines()
+        .filter_map(|line| line.strip_prefix("#### "));
     assert_eq!(codes, Vec::from_iter(documented));
 
-    for reason in cells.iter().flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
+    for reason in cells
+        .iter()
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+    {
         let is_followed = match FOLLOWED_ELSEWHERE.iter().find(|row| row.0 == reason) {
             Some((_, file, test)) => {
                 read(&format!("tests/with_brokers/{file}.rs")).contains(&format!("fn {test}"))
