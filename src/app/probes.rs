@@ -195,7 +195,7 @@ impl Probes {
             let others = self.view.others();
             for mirror in mirrors.iter() {
                 let name = &mirror.configured.name;
-                if !self.is_source_in_doubt(mirror) || not_before.get(name) > Some(&Instant::now())
+                if !self.may_be_unreachable(mirror) || not_before.get(name) > Some(&Instant::now())
                 {
                     continue;
                 }
@@ -210,10 +210,10 @@ impl Probes {
                     let verdict = report.as_ref().and_then(|report| report.mirrors.first());
                     match verdict.map(|verdict| &verdict.source) {
                         Some(source) if source.answers == Some(true) => {
-                            mirror.source_contact.answered_elsewhere();
+                            mirror.source_contact.responded_elsewhere();
                         }
                         Some(source) if source.is_hindered => {
-                            mirror.source_contact.hindered_elsewhere();
+                            mirror.source_contact.blocked_elsewhere();
                         }
                         Some(_) | None => continue,
                     }
@@ -229,7 +229,7 @@ impl Probes {
 
     /// True if a request to the source has failed here, or if the source has not responded recently
     /// while topics are being stopped.
-    fn is_source_in_doubt(&self, mirror: &MirrorView) -> bool {
+    fn may_be_unreachable(&self, mirror: &MirrorView) -> bool {
         let contact = mirror.source_contact.view();
         let is_quiet = contact
             .since_last_answer

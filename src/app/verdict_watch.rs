@@ -11,8 +11,8 @@ use std::time::Duration;
 use prometheus::core::Number;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
-use truemirror_domain::comparison::Comparison;
-use truemirror_domain::comparison::clock::{DifferenceClock, LookTime};
+use truemirror_domain::comparison::ClusterComparison;
+use truemirror_domain::comparison::clock::{ComparisonTime, DifferenceClock};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_kafka::cluster::Topics;
@@ -39,7 +39,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
     let mut logged = BTreeSet::new();
     let mut pause = INTERVAL;
     loop {
-        timeout(pause, until_news(&view)).await.ok();
+        timeout(pause, until_job_status_changes(&view)).await.ok();
         pause = INTERVAL;
 
         let is_watched =
@@ -61,7 +61,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
                 .ok();
 
             let request = Depth::Lag.request(Some(name), LONGEST_TIMEOUT);
-            let of_mirror = Box::pin(view.inspect(mirror, &request, Occasion::RegularLook)).await;
+            let of_mirror = Box::pin(view.inspect(mirror, &request, Occasion::PeriodicCheck)).await;
             if let Some(comparison) = of_mirror.first().and_then(|own| own.comparison.as_ref()) {
                 let clock = clocks.entry(Arc::clone(name)).or_default();
                 if note_differences(mirror, comparison, clock, started_at.elapsed()).await {
@@ -81,10 +81,14 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
     }
 }
 
-async fn until_news(view: &View) {
+async fn until_job_status_changes(view: &View) {
     loop {
         sleep(SPACING).await;
-        if view.mirrors().iter().any(|mirror| mirror.jobs.take_news()) {
+        if view
+            .mirrors()
+            .iter()
+            .any(|mirror| mirror.jobs.take_readiness_change())
+        {
             return;
         }
     }
@@ -94,13 +98,13 @@ async fn until_news(view: &View) {
 /// retried by the next check.
 async fn note_differences(
     mirror: &MirrorView,
-    comparison: &Comparison,
+    comparison: &ClusterComparison,
     clock: &mut DifferenceClock,
     elapsed: Duration,
 ) -> bool {
     let context = &mirror.lister.context;
     let noted = context.states.model().differences(&context.mirror);
-    let now = LookTime {
+    let now = ComparisonTime {
         elapsed,
         wall_ms: (context.wall_clock_ms)(),
     };

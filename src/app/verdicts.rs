@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
-use truemirror_domain::comparison::{Difference, JobReads};
+use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -32,10 +32,10 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occasion {
     Request,
-    RegularLook,
+    PeriodicCheck,
 }
 
-fn silent_clusters(verdicts: &[Verdict]) -> usize {
+fn unreachable_clusters(verdicts: &[Verdict]) -> usize {
     verdicts
         .iter()
         .flat_map(|verdict| [&verdict.source, &verdict.destination])
@@ -146,7 +146,7 @@ impl View {
         // `Err` is not a failure here. It ends the join without waiting for the other processes.
         let here = async {
             let verdicts = self.inspect_here(mirror, depth, limit, occasion).await;
-            if others.is_empty() || silent_clusters(&verdicts) == 0 {
+            if others.is_empty() || unreachable_clusters(&verdicts) == 0 {
                 Err(verdicts)
             } else {
                 Ok(verdicts)
@@ -187,7 +187,7 @@ impl View {
         let measured = Measured {
             observations,
             jobs: runs_jobs.then(|| job_reads(mirror)),
-            is_regular_look: occasion == Occasion::RegularLook,
+            is_periodic_check: occasion == Occasion::PeriodicCheck,
             has_failed_acl_sync: false,
         };
         mirror.inspector.inspect(depth, limit, &measured).await
@@ -201,8 +201,9 @@ impl View {
         depth: Depth,
         limit: Duration,
     ) -> Option<Report> {
-        let reaches_clusters =
-            |report: &Report| !report.mirrors.is_empty() && silent_clusters(&report.mirrors) == 0;
+        let reaches_clusters = |report: &Report| {
+            !report.mirrors.is_empty() && unreachable_clusters(&report.mirrors) == 0
+        };
 
         // The delay avoids needless requests: `inspect` drops this future as soon as both clusters
         // have responded to this process.
@@ -249,7 +250,7 @@ fn job_reads(mirror: &MirrorView) -> JobReads {
             && !is_stopped(topic)
         {
             let failure =
-                Difference::named(DifferenceKind::TopicFailed, None, topic, reason.clone());
+                ClusterDifference::named(DifferenceKind::TopicFailed, None, topic, reason.clone());
             reads.differences.push(failure.with_known_cause());
         }
     }
@@ -257,5 +258,5 @@ fn job_reads(mirror: &MirrorView) -> JobReads {
 }
 
 fn timeout_of(request: &DescribeReadinessRequest) -> Duration {
-    Duration::from_millis(request.patience_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
+    Duration::from_millis(request.timeout_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
 }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use truemirror_config::{Config, are_known_to_differ};
-use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
+use truemirror_coordinator::{Handle, MirrorWork, PendingFinalSyncs, ReadModel};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -69,8 +69,8 @@ impl MirrorView {
     /// The line for `/readyz` while the first request to the source is still pending.
     fn awaited_source(&self) -> Option<String> {
         let contact = self.source_contact.view_of_responses();
-        let has_named_its_id = self.lister.context.source.cluster_id().is_some();
-        if contact.reachable || contact.error.is_some() || has_named_its_id {
+        let has_cluster_id = self.lister.context.source.cluster_id().is_some();
+        if contact.reachable || contact.error.is_some() || has_cluster_id {
             return None;
         }
 
@@ -151,12 +151,12 @@ impl View {
         let destination = destination_view(&mirrors);
         // The contact status is updated only after the first topic listing has completed on both
         // clusters, so a known cluster ID also counts as a response.
-        let has_named_its_id = |mirror: &MirrorView| mirror.destination.cluster_id().is_some();
+        let has_cluster_id = |mirror: &MirrorView| mirror.destination.cluster_id().is_some();
         if let Some(error) = destination.error {
             missing.push(format!(
                 "the destination cluster cannot be reached: {error}"
             ));
-        } else if !destination.reachable && !mirrors.iter().any(has_named_its_id) {
+        } else if !destination.reachable && !mirrors.iter().any(has_cluster_id) {
             missing.push("the destination cluster has not responded yet".to_owned());
         }
         if !self.states.is_ready() {
@@ -489,7 +489,7 @@ fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
 }
 
 /// Shows partitions as STOPPING until the final consumer offsets of their groups are synced.
-fn delay_stops(mirror: &mut MirrorStatus, rounds: &LastRounds) {
+fn delay_stops(mirror: &mut MirrorStatus, rounds: &PendingFinalSyncs) {
     let delay =
         |topic: &Arc<str>, partition, state: &mut PartitionState, reason: &mut Option<String>| {
             if rounds.delays(topic, partition, *state) {

@@ -94,7 +94,7 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
         _ => return Ok(exit::USAGE),
     };
 
-    Ok(exit::of_success(has_succeeded))
+    Ok(exit::from_success(has_succeeded))
 }
 
 async fn stop(args: StopArgs, reporter: &mut Reporter) -> Result<u8, OperateError> {

@@ -10,7 +10,7 @@ pub const USAGE: u8 = 2;
 pub const ABOVE_LIMIT: u8 = 3;
 /// `status`: a switch would work, but the operator needs to take action. `replay`: keys were
 /// written concurrently with the replay.
-pub const HAS_TASKS: u8 = 4;
+pub const ACTION_NEEDED: u8 = 4;
 /// `stop --wait`: the topics are writable, but records below the last stable offset were left on a
 /// source that is reachable.
 pub const INCOMPLETE: u8 = 5;
@@ -18,6 +18,6 @@ pub const INCOMPLETE: u8 = 5;
 pub const BAD_CONFIG: u8 = 78;
 
 /// The exit code of a command that ran to completion.
-pub const fn of_success(has_succeeded: bool) -> u8 {
+pub const fn from_success(has_succeeded: bool) -> u8 {
     if has_succeeded { DONE } else { FAILED }
 }

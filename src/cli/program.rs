@@ -134,7 +134,7 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
     let sites = Sites::load(config, path).map_err(bad_config)?;
     let findings = runtime.block_on(check::check(&sites, &GrantFlags::default()));
     print(&findings.short());
-    Ok(exit::of_success(!findings.report.failed()))
+    Ok(exit::from_success(!findings.report.failed()))
 }
 
 fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -150,7 +150,7 @@ fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
 
     let findings = runtime.block_on(check::check(&sites, &args.grants));
     print(&findings_text(&findings, args));
-    Ok(exit::of_success(!findings.report.failed()))
+    Ok(exit::from_success(!findings.report.failed()))
 }
 
 /// `check --offline`. If a site is given, the other site's files are not read.
@@ -215,7 +215,7 @@ fn plan(args: &PlanArgs, site: Option<&str>) -> Result<u8, Reported> {
         .map_err(|unknown| fail(exit::USAGE, unknown))?;
 
     print(&plan_text(&plan, &config, args));
-    Ok(exit::of_success(!plan.failed()))
+    Ok(exit::from_success(!plan.failed()))
 }
 
 /// The output of `plan` in the format that the arguments select.
@@ -263,7 +263,7 @@ fn verify(args: &VerifyArgs, site: Option<&str>) -> Result<u8, Reported> {
     let are_equal = runtime
         .block_on(crate::verify::run(&config, args))
         .map_err(|error| failed(chain(&error)))?;
-    Ok(exit::of_success(are_equal))
+    Ok(exit::from_success(are_equal))
 }
 
 fn replay(args: &ReplayArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -322,7 +322,7 @@ fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Rep
         detail: None,
     };
     runtime.block_on(command.send_to_site(&config, &args.config.config));
-    Ok(exit::of_success(!report.failed()))
+    Ok(exit::from_success(!report.failed()))
 }
 
 /// `reverse` needs no cluster.

@@ -18,15 +18,15 @@ pub(crate) struct ProgressText {
     pub(crate) done: u64,
     pub(crate) total: u64,
     /// The text after the bar.
-    pub(crate) beside_bar: String,
+    pub(crate) bar_text: String,
     /// The line to print if there is no terminal.
     pub(crate) line: String,
 }
 
-/// Runs `work`, and meanwhile shows the progress that `look` returns. `title` precedes the bar.
+/// Runs `work`, and meanwhile shows the progress that `current_progress` returns. `title` precedes the bar.
 pub(crate) async fn with_progress<T>(
     title: &str,
-    look: impl Fn() -> ProgressText,
+    current_progress: impl Fn() -> ProgressText,
     work: impl Future<Output = T>,
 ) -> T {
     let is_terminal = io::stderr().is_terminal();
@@ -51,11 +51,11 @@ pub(crate) async fn with_progress<T>(
                 return done;
             }
             _ = ticks.tick() => {
-                let text = look();
+                let text = current_progress();
                 if let Some(bar) = &bar {
                     bar.set_length(text.total);
                     bar.set_position(text.done);
-                    bar.set_message(text.beside_bar);
+                    bar.set_message(text.bar_text);
                 } else {
                     // Continue if standard error is closed.
                     writeln!(io::stderr(), "{}", text.line).ok();

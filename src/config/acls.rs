@@ -76,8 +76,8 @@ impl AclFilter {
         let is_read_only =
             read_only::topic_of(rule).is_some_and(|topic| self.mirrored.matches(topic));
         let is_topic = rule.resource_type == ResourceType::Topic;
-        let closes_ring = is_topic && self.mirrored.closes_ring(&rule.resource_name);
-        if is_read_only || closes_ring {
+        let closes_cycle = is_topic && self.mirrored.closes_cycle(&rule.resource_name);
+        if is_read_only || closes_cycle {
             return false;
         }
 

@@ -8,7 +8,9 @@ use std::path::Path;
 
 use tracing::info;
 
-use super::client_settings::{HOST_NAMES, OPTION, Setting, Settings, is_name, is_security_key};
+use super::client_settings::{
+    HOSTNAME_VERIFICATION, OPTION, Setting, Settings, is_name, is_security_key,
+};
 use super::cloud::{AwsLogin, CloudProvider};
 use super::document::ConfigErrors;
 use super::jaas::Jaas;
@@ -22,7 +24,7 @@ const PROTOCOL: &str = "security.protocol";
 
 /// Prefixes of security settings that have no effect here: they tune the Java client, or apply to
 /// brokers or Kerberos.
-const WITHOUT_EFFECT: &[&str] = &[
+const IGNORED_PREFIXES: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
     "jaas:awsDebugCreds",
     "jaas:awsMax",
@@ -65,7 +67,7 @@ const CLIENT_CREDENTIALS: &[&str] = &[
 
 /// True if the file has a Kafka client setting. These contain a dot, unlike the settings of
 /// truemirror's own security table.
-pub(super) fn is_of_kafka(properties: &Properties) -> bool {
+pub(super) fn has_kafka_settings(properties: &Properties) -> bool {
     let mut keys = properties.iter();
     keys.any(|(key, _)| is_name(key) && key.contains('.'))
 }
@@ -142,7 +144,7 @@ fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<S
     let has_token = matches!(security.sasl, Some(Sasl::OauthBearer(_)));
     let matters = |name: &str| {
         let starts = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
-        if starts(WITHOUT_EFFECT) {
+        if starts(IGNORED_PREFIXES) {
             false
         } else if starts(&["ssl.", "enable.ssl."]) {
             security.tls.is_some()
@@ -256,8 +258,9 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
     settings.refuse_empty("ssl.truststore.location", "the path of a trust store");
 
     // Java disables host name verification with an empty value, and librdkafka with "none".
-    let verify_hostname = !settings.has(HOST_NAMES)
-        || take_one_of(settings, &[HOST_NAMES], &["https", "none"]).as_deref() == Some("https");
+    let verify_hostname = !settings.has(HOSTNAME_VERIFICATION)
+        || take_one_of(settings, &[HOSTNAME_VERIFICATION], &["https", "none"]).as_deref()
+            == Some("https");
     ClientTls {
         ca_file: read_trust(settings, &[""], "ssl.ca"),
         identity: read_identity(settings),
@@ -941,7 +944,7 @@ mod tests {
 
     #[test]
     fn rejects_disabling_host_name_verification_for_only_one_mirrormaker_client() {
-        let line = |client: &str| format!("a.{client}.{HOST_NAMES}=\n");
+        let line = |client: &str| format!("a.{client}.{HOSTNAME_VERIFICATION}=\n");
         let one = format!("{TLS}{}", line("producer"));
         let said = summary(&one, "a.").unwrap_err();
         assert!(said.contains("only for some clients"), "{said}");

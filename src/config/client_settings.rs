@@ -17,7 +17,7 @@ use super::properties::Properties;
 pub(super) const OPTION: &str = "jaas:";
 
 /// The setting that can disable host name verification.
-pub(super) const HOST_NAMES: &str = "ssl.endpoint.identification.algorithm";
+pub(super) const HOSTNAME_VERIFICATION: &str = "ssl.endpoint.identification.algorithm";
 
 /// The clients of MirrorMaker 2, as they appear in its keys.
 const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
@@ -156,7 +156,7 @@ impl<'p> Settings<'p> {
                  credentials for all requests to a cluster"
             );
             self.report(other.clone(), &message);
-        } else if name == HOST_NAMES
+        } else if name == HOSTNAME_VERIFICATION
             && keys.len() < CLIENTS.len()
             && !value.is_some_and(|value| value.eq_ignore_ascii_case("https"))
         {

@@ -217,7 +217,7 @@ pub struct TopicFilter {
 impl TopicFilter {
     /// True if the mirror selects the topic whose destination name is `copy`.
     pub fn matches(&self, copy: &str) -> bool {
-        self.patterns_select(copy) && !self.closes_ring(copy)
+        self.patterns_select(copy) && !self.closes_cycle(copy)
     }
 
     /// True if the source name of `copy` matches `include` and not `exclude`.
@@ -237,11 +237,11 @@ impl TopicFilter {
     }
 
     /// True if the mirror must skip `copy`, because a ring of mirrors would replicate it endlessly,
-    /// each time under a longer name: see [`TopicPrefix::closes_ring`]. A topic that is included by
+    /// each time under a longer name: see [`TopicPrefix::closes_cycle`]. A topic that is included by
     /// its exact name is still mirrored, since such a pattern cannot match a longer name.
-    pub fn closes_ring(&self, copy: &str) -> bool {
+    pub fn closes_cycle(&self, copy: &str) -> bool {
         let is_its_name = |pattern: &str| pattern.replace('\\', "") == self.prefix.at_source(copy);
-        self.prefix.closes_ring(copy) && !self.matching_includes(copy).any(is_its_name)
+        self.prefix.closes_cycle(copy) && !self.matching_includes(copy).any(is_its_name)
     }
 
     /// True if the filter selects both copies with the same pattern.

@@ -31,11 +31,11 @@ impl Jaas {
         }
 
         let mut options = BTreeMap::new();
-        while let Some((name, behind)) = split_word(rest) {
-            let behind_equals = skip_blanks(behind).strip_prefix('=')?;
-            let (value, behind) = split_value(skip_blanks(behind_equals))?;
+        while let Some((name, rest_of_text)) = split_word(rest) {
+            let after_equals = skip_blanks(rest_of_text).strip_prefix('=')?;
+            let (value, rest_of_text) = split_value(skip_blanks(after_equals))?;
             options.insert(name.to_owned(), value);
-            rest = behind;
+            rest = rest_of_text;
         }
 
         let rest = skip_blanks(rest);
@@ -64,8 +64,8 @@ fn skip_blanks(mut text: &str) -> &str {
 fn split_word(text: &str) -> Option<(&str, &str)> {
     let text = skip_blanks(text);
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && !"._-$".contains(c));
-    let (word, behind) = text.split_at(end.unwrap_or(text.len()));
-    (!word.is_empty()).then_some((word, behind))
+    let (word, rest_of_text) = text.split_at(end.unwrap_or(text.len()));
+    (!word.is_empty()).then_some((word, rest_of_text))
 }
 
 /// The value at the start of `text`, and the text after it.
@@ -75,10 +75,11 @@ fn split_value(text: &str) -> Option<(Zeroizing<String>, &str)> {
     let quote = rest.next()?;
     if !matches!(quote, '"' | '\'') {
         let end = text.find(|c: char| c.is_whitespace() || c == ';');
-        let (bare, behind) = text.split_at(end.unwrap_or(text.len()));
+        let (bare, rest_of_text) = text.split_at(end.unwrap_or(text.len()));
         value.push_str(bare);
         // Typographic quotes would silently become part of the password.
-        return (!bare.contains(['"', '\'', '“', '”', '„', '‘', '’'])).then_some((value, behind));
+        return (!bare.contains(['"', '\'', '“', '”', '„', '‘', '’']))
+            .then_some((value, rest_of_text));
     }
 
     loop {

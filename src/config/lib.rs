@@ -57,7 +57,7 @@ pub use self::kerberos::{KerberosLogin, Keytab};
 pub use self::key_types::key_types;
 pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
-pub use self::load::{parse_takeover, tables_of_way_back};
+pub use self::load::{parse_takeover, reverse_mirror_tables};
 pub use self::location::{Location, Property, PropertyError, SecretSource};
 pub use self::properties::{
     Properties, PropertiesError, PropertiesSyntaxError, read_limited, refuse_pipe,
@@ -68,7 +68,7 @@ pub use self::security::{
     TokenOrigin,
 };
 pub use self::servers::{Server, split_servers};
-pub use self::sites::way_back;
+pub use self::sites::reverse_mirror_name;
 pub use self::takeover::Takeover;
 pub use self::text::decode;
 pub use self::topics::CONFIG_EXCLUDE;

@@ -49,7 +49,7 @@ impl Config {
         let config = Self::parse(&file, &text, site)?;
 
         let tables = tables_of_site(&file, &text, site)?;
-        Ok((config, without_places(&file, tables)?))
+        Ok((config, without_spans(&file, tables)?))
     }
 
     /// The configuration of the other site, if the file at `path` is a pair configuration.
@@ -90,7 +90,7 @@ impl Security {
         };
 
         match Properties::parse(&bytes) {
-            Ok(properties) if client_properties::is_of_kafka(&properties) => {
+            Ok(properties) if client_properties::has_kafka_settings(&properties) => {
                 refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
                 client_properties::read(path, &properties, "", None)
             }
@@ -123,14 +123,14 @@ pub fn parse_takeover(file: &str, text: &str) -> Result<Takeover, ConfigErrors> 
 }
 
 /// The tables for the reverse mirror of the only mirror in `text`, which must be valid.
-pub fn tables_of_way_back(
+pub fn reverse_mirror_tables(
     file: &str,
     text: &str,
     site: Option<&str>,
 ) -> Result<toml::Table, ConfigErrors> {
     let mut tables = tables_of_site(file, text, site)?;
     sites::reverse(tables.get_mut());
-    without_places(file, tables)
+    without_spans(file, tables)
 }
 
 fn tables_of_site<'t>(
@@ -143,7 +143,7 @@ fn tables_of_site<'t>(
     Ok(root)
 }
 
-fn without_places(file: &str, root: Spanned<DeTable<'_>>) -> Result<toml::Table, ConfigErrors> {
+fn without_spans(file: &str, root: Spanned<DeTable<'_>>) -> Result<toml::Table, ConfigErrors> {
     toml::Table::deserialize(Deserializer::from(root))
         .map_err(|error| ConfigErrors::whole_file(file, error.message().to_owned()))
 }

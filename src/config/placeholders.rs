@@ -26,13 +26,13 @@ pub(super) struct Resolved {
 pub(super) fn resolve(value: &str, properties: &Properties) -> Result<Resolved, String> {
     let mut resolved = Resolved::default();
     let mut rest = value;
-    while let Some((before, behind)) = rest.split_once("${") {
+    while let Some((before, rest_of_text)) = rest.split_once("${") {
         resolved.text.push_str(before);
-        match behind.split_once('}') {
+        match rest_of_text.split_once('}') {
             Some((inner, after)) if append(inner, properties, &mut resolved)? => rest = after,
             _ => {
                 resolved.text.push_str("${");
-                rest = behind;
+                rest = rest_of_text;
             }
         }
     }

@@ -201,9 +201,9 @@ fn unescape(text: &str) -> Option<String> {
         let character = match next {
             '\\' => match rest.next() {
                 Some('u') => {
-                    let (digits, behind) = rest.as_str().split_at_checked(4)?;
+                    let (digits, rest_of_text) = rest.as_str().split_at_checked(4)?;
                     units.push(u16::from_str_radix(digits, 16).ok()?);
-                    rest = behind.chars();
+                    rest = rest_of_text.chars();
                     continue;
                 }
                 Some('t') => '\t',

@@ -31,7 +31,7 @@ impl Scope {
         let mut extractor = Extractor::new();
         let beginnings = extractor.limit_literal_len(LONGEST_NAME).extract(&parsed);
         match beginnings.literals() {
-            Some(literals) => literals.iter().filter_map(Self::of_literal).collect(),
+            Some(literals) => literals.iter().filter_map(Self::from_literal).collect(),
             None => vec![Self::All],
         }
     }
@@ -62,7 +62,7 @@ impl Scope {
             .collect()
     }
 
-    fn of_literal(literal: &Literal) -> Option<Self> {
+    fn from_literal(literal: &Literal) -> Option<Self> {
         // The length limit can split a character.
         let chunk = literal.as_bytes().utf8_chunks().next();
         let text = chunk.map_or("", |chunk| chunk.valid()).to_owned();
@@ -78,7 +78,7 @@ impl Scope {
     }
 
     /// The same scope with `prefix` prepended to its names.
-    pub fn behind(self, prefix: &str) -> Self {
+    pub fn with_prefix(self, prefix: &str) -> Self {
         match self {
             _ if prefix.is_empty() => self,
             Self::Name(name) => Self::Name(format!("{prefix}{name}")),

@@ -27,7 +27,7 @@ pub(crate) enum SiteError {
 }
 
 /// The default name of the reverse mirror: `east-to-west` becomes `west-to-east`.
-pub fn way_back(name: &str) -> String {
+pub fn reverse_mirror_name(name: &str) -> String {
     match name.split_once("-to-") {
         Some((from, to)) if !from.is_empty() && !to.is_empty() => format!("{to}-to-{from}"),
         _ => format!("{name}-back"),
@@ -79,7 +79,7 @@ fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
 pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     let mirror = table(root, &["mirror"])?;
     let name = text_of(mirror, "name")?;
-    let pair = text_of(mirror, "pair").unwrap_or_else(|| way_back(&name));
+    let pair = text_of(mirror, "pair").unwrap_or_else(|| reverse_mirror_name(&name));
     set_text(mirror, "name", pair);
     set_text(mirror, "pair", name);
 
@@ -168,7 +168,11 @@ fn add_defaults(root: &mut DeTable<'_>) -> Option<()> {
     let can_truncate = table(root, &["destination"])?.contains_key("takeover");
     let mirror = table(root, &["mirror"])?;
     if !mirror.contains_key("pair") {
-        set_text(mirror, "pair", way_back(&text_of(mirror, "name")?));
+        set_text(
+            mirror,
+            "pair",
+            reverse_mirror_name(&text_of(mirror, "name")?),
+        );
     }
 
     let policy = table(mirror, &["policy"])?;

@@ -81,11 +81,11 @@ impl Handle {
     /// replicated. A topic is omitted unless all of its leaders respond in time.
     #[doc(hidden)]
     pub async fn read_log_ends(&self, topics: &[Arc<str>]) -> BTreeMap<Arc<str>, LogOffsets> {
-        let Some(place) = self.place.as_ref().filter(|_| !topics.is_empty()) else {
+        let Some(location) = self.location.as_ref().filter(|_| !topics.is_empty()) else {
             return BTreeMap::new();
         };
 
-        let reading = current_offsets(&place.cluster, topics, OffsetKind::LogEnd);
+        let reading = current_offsets(&location.cluster, topics, OffsetKind::LogEnd);
         let ends = timeout(READ_TIMEOUT, Box::pin(reading)).await;
         ends.ok().and_then(Result::ok).unwrap_or_default()
     }

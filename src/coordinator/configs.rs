@@ -29,7 +29,7 @@ impl ReadModel {
         // An older version restarts mirroring of a topic without removing this note.
         noted.retain(|topic, _| {
             self.topic(mirror, topic)
-                .is_some_and(|record| record.was_with_clients())
+                .is_some_and(|record| record.belongs_to_clients())
         });
         noted
     }

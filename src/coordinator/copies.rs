@@ -11,7 +11,7 @@ use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::{Beginning, OldEnds};
 use truemirror_domain::state_topic::group_records::{
-    GroupRecords, all_commits, commits_key, own_commits,
+    GroupRecords, all_recorded_offsets, group_offsets_key, own_offsets,
 };
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
@@ -31,7 +31,7 @@ pub struct OppositeRecords {
     pub copies: BTreeMap<Arc<str>, OppositeCopy>,
     /// The partitions that are copied or paused, and have no known difference.
     following: BTreeSet<TopicPartition>,
-    commits: GroupRecords,
+    synced_offsets: GroupRecords,
 }
 
 /// A topic of the source whose original is at the destination.
@@ -46,8 +46,8 @@ pub struct OppositeCopy {
 
 impl OppositeRecords {
     /// True if an opposite mirror has committed this consumer offset on the source.
-    pub fn has_commit(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
-        let own = own_commits(&self.commits, &name.topic, group);
+    pub fn has_synced_offset(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+        let own = own_offsets(&self.synced_offsets, &name.topic, group);
         own.is_some_and(|own| own.has(name.partition, offset))
     }
 
@@ -191,10 +191,11 @@ impl ReadModel {
                 records.following.insert(name);
             }
 
-            for (topic, group, own) in all_commits(&self.group_records(&mirror, |_| true)) {
-                let key = commits_key(&self.prefix.copy(topic), group);
+            for (topic, group, own) in all_recorded_offsets(&self.group_records(&mirror, |_| true))
+            {
+                let key = group_offsets_key(&self.prefix.copy(topic), group);
                 records
-                    .commits
+                    .synced_offsets
                     .insert(key, GroupValue::Commits(own.clone()));
             }
         }

@@ -28,7 +28,7 @@ use truemirror_domain::state_topic::group_records::{
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
@@ -415,7 +415,7 @@ decisions! {
 
     /// See `Draft::end_permit`.
     #[doc(hidden)]
-    fn end_permits(draft, mirror: &Arc<str>, permits: BTreeMap<Arc<str>, Permit>) -> () {
+    fn end_permits(draft, mirror: &Arc<str>, permits: BTreeMap<Arc<str>, RepairPermit>) -> () {
         for (topic, permit) in &permits {
             draft.end_permit(mirror, topic, permit);
         }
@@ -575,10 +575,10 @@ decisions! {
         draft,
         mirror: &Arc<str>,
         options: SwitchOptions,
-        is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static,
+        is_selected: impl Fn(&Arc<str>) -> bool + Send + 'static,
         dry_run: bool
     ) -> Result<Selected, SwitchRefusal> {
-        draft.begin_switch(mirror, options, is_meant, dry_run)
+        draft.begin_switch(mirror, options, is_selected, dry_run)
     }
 
     /// See `Draft::advance_switch`.
@@ -670,21 +670,21 @@ decisions! {
         draft.write_groups(mirror, &inherited, changes)
     }
 
-    /// See `Draft::inherit_commits`.
+    /// See `Draft::inherit_offsets`.
     #[doc(hidden)]
-    fn inherit_commits(draft, mirror: &Arc<str>, topic: Arc<str>, ends: OffsetsByPartition) -> () {
-        draft.inherit_commits(mirror, &topic, &ends);
+    fn inherit_offsets(draft, mirror: &Arc<str>, topic: Arc<str>, ends: OffsetsByPartition) -> () {
+        draft.inherit_offsets(mirror, &topic, &ends);
     }
 
-    /// See `Draft::keep_commits`.
+    /// See `Draft::keep_group_offsets`.
     #[doc(hidden)]
-    fn keep_commits(
+    fn keep_group_offsets(
         draft,
         mirror: &Arc<str>,
         topic: Arc<str>,
         ends: OffsetsByPartition,
         positions: BTreeMap<Arc<str>, OffsetsByPartition>
     ) -> () {
-        draft.keep_commits(mirror, &topic, &ends, &positions);
+        draft.keep_group_offsets(mirror, &topic, &ends, &positions);
     }
 }

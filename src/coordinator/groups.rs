@@ -15,14 +15,14 @@ use super::model::ReadModel;
 
 /// The stopped topics of a mirror that are waiting for the final sync of their consumer offsets.
 #[derive(Debug)]
-pub struct LastRounds {
+pub struct PendingFinalSyncs {
     /// By topic: the partitions that are not recorded as STOPPED.
     unstopped: BTreeMap<Arc<str>, BTreeSet<i32>>,
     /// The topics that first wait for elections which raise their leader epochs.
     raising: BTreeSet<Arc<str>>,
 }
 
-impl LastRounds {
+impl PendingFinalSyncs {
     /// The reason of a partition that [waits](Self::delays).
     pub fn reason(&self, topic: &str) -> &'static str {
         if self.raising.contains(topic) {
@@ -43,7 +43,7 @@ impl LastRounds {
 
 impl ReadModel {
     #[doc(hidden)]
-    pub fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
+    pub fn last_rounds(&self, mirror: &Arc<str>) -> PendingFinalSyncs {
         let topics = self.topics(mirror);
         let raising = topics
             .iter()
@@ -68,17 +68,18 @@ impl ReadModel {
             }
         }
 
-        LastRounds {
+        PendingFinalSyncs {
             unstopped: waiting,
             raising,
         }
     }
 
-    /// See `Shard::has_commits`.
+    /// See `Shard::has_synced_offsets`.
     #[doc(hidden)]
-    pub fn has_commits(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
-        let has_commits = self.with_mirror_shard(mirror, |shard| shard.has_commits(mirror, topic));
-        has_commits.unwrap_or(false)
+    pub fn has_synced_offsets(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        let has_synced_offsets =
+            self.with_mirror_shard(mirror, |shard| shard.has_synced_offsets(mirror, topic));
+        has_synced_offsets.unwrap_or(false)
     }
 
     /// True if a mirror has written to the topic with this ID. Consumer groups may then have moved
@@ -108,7 +109,7 @@ mod tests {
             (&[1], [false, true]),
             (&[2], [false, false]),
         ] {
-            let rounds = LastRounds {
+            let rounds = PendingFinalSyncs {
                 unstopped: [("t".into(), unstopped.iter().copied().collect())].into(),
                 raising: BTreeSet::new(),
             };

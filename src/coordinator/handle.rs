@@ -78,11 +78,11 @@ pub struct Handle {
     pub(super) incarnation: Arc<str>,
     pub(super) metrics: Metrics,
     /// `None` in tests without a cluster.
-    pub(super) place: Option<Arc<StateTopicPlace>>,
+    pub(super) location: Option<Arc<StateTopicLocation>>,
 }
 
 /// The cluster and the name of the state topic.
-pub(super) struct StateTopicPlace {
+pub(super) struct StateTopicLocation {
     pub(super) cluster: Cluster,
     pub(super) topic: Arc<str>,
 }
@@ -103,8 +103,10 @@ impl Handle {
     /// that is not certain within `limit`.
     #[doc(hidden)]
     pub async fn read_to_end(&self, limit: Duration) -> bool {
-        match &self.place {
-            Some(place) => read_to_end(&place.cluster, &place.topic, &self.model, limit).await,
+        match &self.location {
+            Some(location) => {
+                read_to_end(&location.cluster, &location.topic, &self.model, limit).await
+            }
             None => false,
         }
     }
@@ -112,7 +114,7 @@ impl Handle {
     /// The name of the state topic.
     #[doc(hidden)]
     pub fn topic_name(&self) -> Option<&Arc<str>> {
-        Some(&self.place.as_ref()?.topic)
+        Some(&self.location.as_ref()?.topic)
     }
 
     /// State partitions of this process that are not loaded yet.
@@ -342,7 +344,7 @@ impl Handle {
 impl Handle {
     /// The handle of a process that coordinates nothing and has read nothing.
     #[doc(hidden)]
-    pub fn of_nobody(metrics: Metrics) -> Self {
+    pub fn without_states(metrics: Metrics) -> Self {
         Self {
             shards: watch::Sender::default().subscribe(),
             loaded: watch::Sender::default().subscribe(),
@@ -350,7 +352,7 @@ impl Handle {
             membership: watch::Sender::default().subscribe(),
             peers: Arc::default(),
             pairings: Pairings::default(),
-            place: None,
+            location: None,
             incarnation: "i".into(),
             metrics,
         }
@@ -359,16 +361,16 @@ impl Handle {
     /// The handle of a process that has read these records in a state topic of one partition, and
     /// coordinates nothing.
     #[doc(hidden)]
-    pub fn of_reader(records: Vec<StateRecord>) -> Self {
-        let handle = Self::of_nobody(Metrics::new("0").unwrap());
+    pub fn from_state_records(records: Vec<StateRecord>) -> Self {
+        let handle = Self::without_states(Metrics::new("0").unwrap());
         handle.model.begin(1);
-        handle.read_on(records);
+        handle.apply_state_records(records);
         handle
     }
 
     /// Applies further records to the read model.
     #[doc(hidden)]
-    pub fn read_on(&self, records: Vec<StateRecord>) {
+    pub fn apply_state_records(&self, records: Vec<StateRecord>) {
         let records: Vec<_> = (self.model.end(0)..).zip(records).collect();
         let end = records.last().map_or(0, |(offset, _)| offset + 1);
         self.model.apply_records(0, records, end, true);
@@ -389,7 +391,7 @@ mod tests {
         let loaded = watch::Sender::default();
         let handle = Handle {
             loaded: loaded.subscribe(),
-            ..Handle::of_reader(Vec::new())
+            ..Handle::from_state_records(Vec::new())
         };
         let act = |elsewhere| handle.here_or_elsewhere("m", ready("here"), elsewhere);
         assert_eq!(act(ready("elsewhere").boxed()).await, "elsewhere");

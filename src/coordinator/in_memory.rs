@@ -31,7 +31,7 @@ struct Inner {
 
 /// What happens to one request to the state topic.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestFate {
+pub struct RequestScript {
     pub delay: Duration,
     pub is_carried_out: bool,
     /// Whether the caller receives the response to a request that was executed.
@@ -47,7 +47,7 @@ impl InMemory {
     pub fn handle(
         &self,
         metrics: Metrics,
-        mut next_fate: impl FnMut() -> RequestFate + Send + 'static,
+        mut next_fate: impl FnMut() -> RequestScript + Send + 'static,
     ) -> Handle {
         let (decisions, mut queue) = mpsc::channel::<Decision>(64);
         let shards = BTreeMap::from([(0, ShardHandle { decisions, gaps: 0 })]);
@@ -55,7 +55,7 @@ impl InMemory {
             shards: watch::Sender::new(Arc::new(shards)).subscribe(),
             loaded: watch::Sender::new(BTreeSet::from([0])).subscribe(),
             membership: self.0.lock().unwrap().membership.subscribe(),
-            ..Handle::of_nobody(metrics)
+            ..Handle::without_states(metrics)
         };
 
         handle.model.begin(1);

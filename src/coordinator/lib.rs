@@ -97,11 +97,11 @@ pub use self::compaction::compaction_notes;
 pub use self::decisions::FillTopic;
 pub use self::earlier::Earlier;
 use self::forgetting::FORGET_PAUSE;
-pub use self::groups::LastRounds;
+pub use self::groups::PendingFinalSyncs;
 pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
-use self::handle::{ShardHandle, StateTopicPlace};
+use self::handle::{ShardHandle, StateTopicLocation};
 #[cfg(any(test, feature = "testing"))]
-pub use self::in_memory::{InMemory, RequestFate};
+pub use self::in_memory::{InMemory, RequestScript};
 pub use self::listings::Listings;
 use self::log::StateLog;
 pub use self::migration::MigratingPair;
@@ -113,7 +113,7 @@ pub use self::selector::TopicSelector;
 pub use self::sharing::{MirrorWork, Sharing};
 #[doc(hidden)]
 pub use self::stops::SourceWait;
-use self::tail::{PANIC_PAUSE, Tail};
+use self::tail::{PANIC_PAUSE, StateTopicReader};
 use self::topic::TopicIds;
 pub use self::topic::{StateTopic, StateTopicError};
 pub use self::turns::{MirrorIdentity, StartedBy, TurnError};
@@ -148,7 +148,7 @@ pub fn read_elsewhere(
 ) -> (ReadModel, impl Future<Output = ()> + Send + 'static) {
     let model = ReadModel::with_prefix(cluster.view().prefix());
     model.begin(partitions);
-    let tail = Tail {
+    let tail = StateTopicReader {
         cluster,
         topic,
         topic_id: None,
@@ -227,7 +227,7 @@ impl Coordinators {
             pairings: Pairings::default(),
             incarnation: Arc::clone(&parts.incarnation),
             metrics: parts.metrics.clone(),
-            place: Some(Arc::new(StateTopicPlace {
+            location: Some(Arc::new(StateTopicLocation {
                 cluster: parts.cluster.clone(),
                 topic: Arc::clone(&parts.topic.name),
             })),
@@ -289,7 +289,7 @@ impl Coordinators {
         stop: &CancellationToken,
     ) -> CoordinationEnd {
         let stop_tasks = stop.child_token();
-        let tail = Tail {
+        let tail = StateTopicReader {
             cluster: self.parts.cluster.clone(),
             topic: Arc::clone(&self.parts.topic.name),
             topic_id: Some(id),

@@ -10,7 +10,7 @@ use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
-use truemirror_domain::state_topic::group_records::{GroupValue, commits_key};
+use truemirror_domain::state_topic::group_records::{GroupValue, group_offsets_key};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
@@ -111,7 +111,7 @@ impl ReadModel {
     ) -> bool {
         let key = StateKey::Group {
             mirror: Arc::clone(mirror),
-            key: commits_key(&name.topic, group),
+            key: group_offsets_key(&name.topic, group),
         };
         let is_recorded = self.with_mirror_shard(mirror, |shard| match shard.get(&key) {
             Some(StateValue::Group(GroupValue::Commits(own))) => {

@@ -17,7 +17,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::standing::{Tenure, TopicClaims};
+use truemirror_domain::standing::{MirrorTopicState, TopicClaims};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
@@ -521,7 +521,7 @@ impl ReadModel {
 
     /// The topics that a mirror of this name had stopped before it was deleted.
     #[doc(hidden)]
-    pub fn left_topics(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+    pub fn topics_of_deleted_mirror(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let shards = self.read();
         let records = shards.iter().flat_map(|followed| followed.shown().iter());
         records
@@ -708,7 +708,7 @@ impl ReadModel {
     /// and the pattern of such a topic also selects the new one. A topic with its own pattern is
     /// the next stage of a migration.
     #[doc(hidden)]
-    pub fn defers(
+    pub fn defers_new_topic(
         &self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -731,11 +731,11 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
         let tenure_of = |mirror: &Arc<str>| {
-            let recorded = self.topic(mirror, topic).as_ref().map(Tenure::of);
+            let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);
             // A finished topic has lost its record, and still belongs to its clients.
             recorded.or_else(|| {
                 let note = self.note(&NoteKind::Finished.of(mirror, topic))?;
-                (note == Note::Finished(Side::Destination)).then_some(Tenure::Stopped)
+                (note == Note::Finished(Side::Destination)).then_some(MirrorTopicState::Stopped)
             })
         };
         let others = self.mirrors().into_keys().filter(|other| other != mirror);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, commits_key};
+use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, group_offsets_key};
 use truemirror_domain::state_topic::values::{StateKey, StateValue};
 use truemirror_domain::types::TopicPartition;
 
@@ -14,7 +14,7 @@ impl ReadModel {
     /// True if the offset sync may replace this committed offset: it is truemirror's own, or it is
     /// left from before the mirror took the topic.
     #[doc(hidden)]
-    pub fn is_own_commit(
+    pub fn is_own_offset(
         &self,
         mirror: &Arc<str>,
         group: &Arc<str>,
@@ -27,7 +27,7 @@ impl ReadModel {
         };
 
         let is_own = self.with_mirror_shard(mirror, |shard| {
-            match shard.get(&key_of(commits_key(&name.topic, group))) {
+            match shard.get(&key_of(group_offsets_key(&name.topic, group))) {
                 Some(StateValue::Group(GroupValue::Commits(own))) => {
                     own.has(name.partition, offset) || !own.limits.is_empty()
                 }

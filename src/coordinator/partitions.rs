@@ -235,11 +235,11 @@ mod tests {
 
     use super::*;
     use crate::messages::{generation_of, write_result};
-    use crate::{InMemory, RequestFate};
+    use crate::{InMemory, RequestScript};
 
     #[tokio::test]
     async fn a_write_without_a_coordinator_is_counted_as_unavailable() {
-        let handle = Handle::of_reader(Vec::new());
+        let handle = Handle::from_state_records(Vec::new());
         let metrics = handle.metrics.clone();
         let mirror: Arc<str> = "m".into();
         let key = |index| MirrorPartition {
@@ -267,7 +267,7 @@ mod tests {
             (None, true, true),
         ] {
             let topic = InMemory::default();
-            let slow = || RequestFate {
+            let slow = || RequestScript {
                 delay: Duration::from_secs(2),
                 is_carried_out: true,
                 is_answered: true,

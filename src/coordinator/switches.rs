@@ -22,7 +22,7 @@ impl Handle {
     /// Why a stop is not safe yet: a member of the group has a version that can still append after
     /// a stop without a control record.
     #[doc(hidden)]
-    pub fn late_appender(&self) -> Option<String> {
+    pub fn old_version_blocker(&self) -> Option<String> {
         let membership = self.membership.borrow();
         let old = membership
             .members

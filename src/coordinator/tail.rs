@@ -64,7 +64,7 @@ struct Reader {
     failures: u32,
 }
 
-pub(super) struct Tail {
+pub(super) struct StateTopicReader {
     pub(super) cluster: Cluster,
     pub(super) topic: Arc<str>,
     /// The id of the topic. With `None` the reader follows the name, and starts again from an empty
@@ -74,7 +74,7 @@ pub(super) struct Tail {
     pub(super) model: ReadModel,
 }
 
-impl Tail {
+impl StateTopicReader {
     /// Runs until `stop`. After a panic it logs an ERROR and continues from the position of the
     /// model.
     pub(super) async fn run(self, stop: CancellationToken) {

@@ -119,7 +119,7 @@ impl Upstream {
             });
             let state = states.find(|value| value.state != PartitionState::Stopped);
             match Successor::of(common.fact, state.as_ref()) {
-                Successor::HasReturned if is_finished_here => Successor::Stands(common.below),
+                Successor::HasReturned if is_finished_here => Successor::NotMirroring(common.below),
                 successor => successor,
             }
         });

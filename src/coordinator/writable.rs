@@ -50,7 +50,7 @@ impl Unwritable {
     /// partition.
     fn of(
         topic: &TopicMetadata,
-        rights: Option<i32>,
+        permissions: Option<i32>,
         configs: &Values,
         caps_minimum: bool,
     ) -> Option<Self> {
@@ -59,7 +59,7 @@ impl Unwritable {
             return Some(Self::Internal);
         }
         if topic.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED
-            || rights.is_some_and(|rights| lacks(rights, WRITE))
+            || permissions.is_some_and(|permissions| lacks(permissions, WRITE))
         {
             return Some(Self::Denied);
         }
@@ -101,7 +101,7 @@ impl Unwritable {
             allowed(&connection, names, timeout),
             describe_configs(&connection, names, timeout)
         );
-        let (rights, described) = read.map_err(NoResponse::Request)?;
+        let (permissions, described) = read.map_err(NoResponse::Request)?;
 
         let configs = described
             .into_iter()
@@ -110,7 +110,7 @@ impl Unwritable {
         Ok(metadata.topics.get(name).and_then(|topic| {
             Self::of(
                 topic,
-                rights.get(name).copied(),
+                permissions.get(name).copied(),
                 &effective(&configs),
                 caps_minimum,
             )
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn detects_each_reason_why_the_state_topic_rejects_writes() {
         use Unwritable::{Denied, FewReplicas, Internal, NoLeader, SmallBatches};
-        for (is_internal, rights, in_sync, bytes, wanted) in [
+        for (is_internal, permissions, in_sync, bytes, wanted) in [
             (false, -1, 2, "1048588", None),
             (true, -1, 2, "1048588", Some(Internal)),
             (false, 0, 2, "1048588", Some(Denied)),
@@ -181,7 +181,7 @@ mod tests {
             let configs = [("min.insync.replicas", "2"), ("max.message.bytes", bytes)]
                 .map(|(key, value)| (key.into(), value.into()));
             assert_eq!(
-                Unwritable::of(&topic, Some(rights), &configs.into(), true),
+                Unwritable::of(&topic, Some(permissions), &configs.into(), true),
                 wanted
             );
         }

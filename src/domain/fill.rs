@@ -147,7 +147,7 @@ pub enum Kind {
 
 /// How the copy gets past offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum FillStrategy {
     /// truemirror leads the partition, and writes no filler.
     Leave,
     /// Large batches of empty records, which DeleteRecords or the log cleaner removes.
@@ -158,7 +158,7 @@ pub enum Way {
 
 /// The offsets without records that a partition still has to get past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stretch {
+pub struct FillRange {
     pub kind: Kind,
     /// The number of offsets without a record.
     pub missing: u64,
@@ -166,7 +166,7 @@ pub struct Stretch {
     pub holes: u64,
 }
 
-impl Stretch {
+impl FillRange {
     /// One hole from `first_offset` up to `end_offset`.
     pub fn between(kind: Kind, first_offset: i64, end_offset: i64) -> Self {
         let missing = count(end_offset.saturating_sub(first_offset));
@@ -200,9 +200,9 @@ impl Sample {
     }
 
     /// Extrapolates the holes of the sample to `remaining` offsets.
-    pub fn stretch(self, remaining: i64) -> Stretch {
+    pub fn fill_range(self, remaining: i64) -> FillRange {
         let remaining = count(remaining);
-        Stretch {
+        FillRange {
             kind: Kind::Holes,
             missing: scaled(self.missing, remaining, self.offsets),
             holes: scaled(self.holes, remaining, self.offsets),
@@ -212,7 +212,7 @@ impl Sample {
 
 /// The settings and conditions that determine which strategies a partition can use now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Means {
+pub struct FillConditions {
     pub method: Method,
     /// `mirror.fill.threshold`
     pub threshold: Duration,
@@ -231,12 +231,12 @@ pub struct Means {
 }
 
 /// True if control records for this range could break offset lookups by timestamp.
-pub fn spoils_times(stretch: Stretch, means: Means) -> bool {
-    stretch.kind == Kind::Gap && means.source_offsets >= BACKLOG
+pub fn breaks_timestamp_lookups(fill_range: FillRange, means: FillConditions) -> bool {
+    fill_range.kind == Kind::Gap && means.source_offsets >= BACKLOG
 }
 
 /// Chooses how the copy gets past a range of offsets without records.
-pub fn choose(stretch: Stretch, means: Means) -> Way {
+pub fn choose(fill_range: FillRange, means: FillConditions) -> FillStrategy {
     // A takeover is also used for a range that has proved slower than estimated.
     let time_limit = if means.is_awaited {
         TAKEOVER_TIME
@@ -244,34 +244,34 @@ pub fn choose(stretch: Stretch, means: Means) -> Way {
         means.threshold
     };
     if means.method == Method::Takeover && means.may_lead && means.measured > time_limit {
-        return Way::Leave;
+        return FillStrategy::Leave;
     }
 
-    if !is_slow(stretch, means) && !spoils_times(stretch, means) {
-        return plain_way(stretch.kind);
+    if !is_slow(fill_range, means) && !breaks_timestamp_lookups(fill_range, means) {
+        return fallback_strategy(fill_range.kind);
     }
 
-    match (means.method, stretch.kind) {
-        (Method::Takeover, _) if means.may_lead => Way::Leave,
-        (Method::Append, _) | (Method::Takeover, Kind::Gap) if means.may_bulk => Way::Bulk,
-        (_, kind) => plain_way(kind),
+    match (means.method, fill_range.kind) {
+        (Method::Takeover, _) if means.may_lead => FillStrategy::Leave,
+        (Method::Append, _) | (Method::Takeover, Kind::Gap) if means.may_bulk => FillStrategy::Bulk,
+        (_, kind) => fallback_strategy(kind),
     }
 }
 
 /// True if plain appends would take longer than the threshold for the whole topic. A partition that
 /// needs at most a tenth of the threshold is never slow, so that a short backlog in a topic with
 /// many partitions does not trigger a takeover.
-pub fn is_slow(stretch: Stretch, means: Means) -> bool {
-    let time = cost(stretch, plain_way(stretch.kind)).time;
+pub fn is_slow(fill_range: FillRange, means: FillConditions) -> bool {
+    let time = cost(fill_range, fallback_strategy(fill_range.kind)).time;
     time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
 }
 
 /// The strategy that is always available, because it needs neither the controllers nor the log
 /// cleaner.
-const fn plain_way(kind: Kind) -> Way {
+const fn fallback_strategy(kind: Kind) -> FillStrategy {
     match kind {
-        Kind::Prefix => Way::Bulk,
-        Kind::Gap | Kind::Holes => Way::Control,
+        Kind::Prefix => FillStrategy::Bulk,
+        Kind::Gap | Kind::Holes => FillStrategy::Control,
     }
 }
 
@@ -285,25 +285,25 @@ pub struct Cost {
     pub kept_bytes: u64,
 }
 
-/// For [`Way::Leave`], the time is that of a takeover with this partition alone.
-pub fn cost(stretch: Stretch, way: Way) -> Cost {
-    let (rate, holes) = match (way, stretch.kind) {
-        (Way::Leave, _) => {
+/// For [`FillStrategy::Leave`], the time is that of a takeover with this partition alone.
+pub fn cost(fill_range: FillRange, way: FillStrategy) -> Cost {
+    let (rate, holes) = match (way, fill_range.kind) {
+        (FillStrategy::Leave, _) => {
             return Cost {
                 time: TAKEOVER_TIME.saturating_add(LED_PARTITION_TIME),
                 disk_bytes: 0,
                 kept_bytes: 0,
             };
         }
-        (Way::Bulk, Kind::Prefix | Kind::Gap) => (EMPTY_RECORDS, 0),
-        (Way::Bulk, Kind::Holes) => (BULK_FILLERS, 0),
-        (Way::Control, _) => (CONTROL_RECORDS, stretch.holes),
+        (FillStrategy::Bulk, Kind::Prefix | Kind::Gap) => (EMPTY_RECORDS, 0),
+        (FillStrategy::Bulk, Kind::Holes) => (BULK_FILLERS, 0),
+        (FillStrategy::Control, _) => (CONTROL_RECORDS, fill_range.holes),
     };
 
-    let nanos = scaled(stretch.missing, 1_000_000_000, rate.offsets_per_second);
+    let nanos = scaled(fill_range.missing, 1_000_000_000, rate.offsets_per_second);
     let pauses = HOLE_TIME.saturating_mul(u32::try_from(holes).unwrap_or(u32::MAX));
-    let disk_bytes = scaled(stretch.missing, rate.bytes_per_hundred, 100);
-    let stays = way == Way::Control && stretch.kind == Kind::Holes;
+    let disk_bytes = scaled(fill_range.missing, rate.bytes_per_hundred, 100);
+    let stays = way == FillStrategy::Control && fill_range.kind == Kind::Holes;
     Cost {
         time: Duration::from_nanos(nanos).saturating_add(pauses),
         disk_bytes,
@@ -368,16 +368,16 @@ pub(crate) fn scaled(value: u64, times: u64, per: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn stretch(kind: Kind, missing: u64, holes: u64) -> Stretch {
-        Stretch {
+    fn fill_range(kind: Kind, missing: u64, holes: u64) -> FillRange {
+        FillRange {
             kind,
             missing,
             holes,
         }
     }
 
-    fn means(method: Method) -> Means {
-        Means {
+    fn means(method: Method) -> FillConditions {
+        FillConditions {
             measured: Duration::ZERO,
             is_awaited: false,
             method,
@@ -391,7 +391,7 @@ mod tests {
 
     #[test]
     fn each_fill_method_chooses_its_strategy_for_a_large_offset_range() {
-        use Way::{Bulk, Control, Leave};
+        use FillStrategy::{Bulk, Control, Leave};
         // The method, may_lead, may_bulk, and the ways of a prefix, a gap and holes.
         for (method, may_lead, may_bulk, wanted) in [
             (Method::Takeover, true, true, [Leave, Leave, Leave]),
@@ -402,13 +402,13 @@ mod tests {
             (Method::Append, true, false, [Bulk, Control, Control]),
             (Method::ControlRecords, true, true, [Bulk, Control, Control]),
         ] {
-            let means = Means {
+            let means = FillConditions {
                 may_lead,
                 may_bulk,
                 ..means(method)
             };
             let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes];
-            let ways = |missing| kinds.map(|kind| choose(stretch(kind, missing, 1), means));
+            let ways = |missing| kinds.map(|kind| choose(fill_range(kind, missing, 1), means));
             assert_eq!(ways(2_000_000_000), wanted, "{means:?}");
             assert_eq!(ways(1_000), [Bulk, Control, Control], "{means:?}");
         }
@@ -417,51 +417,63 @@ mod tests {
     #[test]
     fn a_fill_is_slow_if_the_whole_topic_would_exceed_the_threshold() {
         // The range, the topic's partition count, the threshold in seconds.
-        for (stretch, partitions, threshold, wanted) in [
-            (stretch(Kind::Prefix, 100_000_000, 1), 1, 10, false),
-            (stretch(Kind::Prefix, 100_000_001, 1), 1, 10, true),
-            (stretch(Kind::Prefix, 20_000_000, 1), 6, 10, true),
-            (stretch(Kind::Prefix, 10_000_000, 1), 1_000, 10, false),
-            (stretch(Kind::Gap, 600_000, 1), 1, 10, true),
-            (stretch(Kind::Holes, 20_000, 1), 1, 10, false),
-            (stretch(Kind::Holes, 20_000, 20_000), 1, 10, true),
-            (stretch(Kind::Prefix, 1, 1), 0, 0, true),
-            (stretch(Kind::Holes, 0, 0), 1, 0, false),
-            (stretch(Kind::Holes, u64::MAX, u64::MAX), u32::MAX, 10, true),
+        for (fill_range, partitions, threshold, wanted) in [
+            (fill_range(Kind::Prefix, 100_000_000, 1), 1, 10, false),
+            (fill_range(Kind::Prefix, 100_000_001, 1), 1, 10, true),
+            (fill_range(Kind::Prefix, 20_000_000, 1), 6, 10, true),
+            (fill_range(Kind::Prefix, 10_000_000, 1), 1_000, 10, false),
+            (fill_range(Kind::Gap, 600_000, 1), 1, 10, true),
+            (fill_range(Kind::Holes, 20_000, 1), 1, 10, false),
+            (fill_range(Kind::Holes, 20_000, 20_000), 1, 10, true),
+            (fill_range(Kind::Prefix, 1, 1), 0, 0, true),
+            (fill_range(Kind::Holes, 0, 0), 1, 0, false),
+            (
+                fill_range(Kind::Holes, u64::MAX, u64::MAX),
+                u32::MAX,
+                10,
+                true,
+            ),
         ] {
-            let means = Means {
+            let means = FillConditions {
                 partitions,
                 threshold: Duration::from_secs(threshold),
                 ..means(Method::Append)
             };
-            assert_eq!(is_slow(stretch, means), wanted, "{stretch:?} {means:?}");
+            assert_eq!(
+                is_slow(fill_range, means),
+                wanted,
+                "{fill_range:?} {means:?}"
+            );
         }
     }
 
     #[test]
     fn estimates_the_time_and_disk_space_of_each_fill_strategy() {
-        let changelog = stretch(Kind::Holes, 55_000_000, 60_000);
-        let gap = stretch(Kind::Gap, 1_000_000_000, 1);
-        for (stretch, way, wanted) in [
-            (changelog, Way::Leave, (2, 0, 0)),
-            (changelog, Way::Bulk, (50, 104_500_000, 0)),
+        let changelog = fill_range(Kind::Holes, 55_000_000, 60_000);
+        let gap = fill_range(Kind::Gap, 1_000_000_000, 1);
+        for (fill_range, way, wanted) in [
+            (changelog, FillStrategy::Leave, (2, 0, 0)),
+            (changelog, FillStrategy::Bulk, (50, 104_500_000, 0)),
             (
                 changelog,
-                Way::Control,
+                FillStrategy::Control,
                 (1_160, 4_290_000_000, 4_290_000_000),
             ),
-            (gap, Way::Bulk, (100, 840_000_000, 0)),
-            (gap, Way::Control, (20_000, 78_000_000_000, 0)),
+            (gap, FillStrategy::Bulk, (100, 840_000_000, 0)),
+            (gap, FillStrategy::Control, (20_000, 78_000_000_000, 0)),
         ] {
-            let cost = cost(stretch, way);
+            let cost = cost(fill_range, way);
             let found = (cost.time.as_secs(), cost.disk_bytes, cost.kept_bytes);
-            assert_eq!(found, wanted, "{stretch:?} {way:?}");
+            assert_eq!(found, wanted, "{fill_range:?} {way:?}");
         }
     }
 
     #[test]
     fn a_sample_is_scaled_to_the_remaining_offsets() {
-        assert_eq!(Sample::default().stretch(9), stretch(Kind::Holes, 0, 0));
+        assert_eq!(
+            Sample::default().fill_range(9),
+            fill_range(Kind::Holes, 0, 0)
+        );
         let mut sample = Sample::default();
         sample.add_hole(999);
         sample.add_records(1);
@@ -473,8 +485,8 @@ mod tests {
             (1_000, 999, 1),
             (1 << 60, 1_151_768_583_102_240_130, 1_152_921_504_606_847),
         ] {
-            let wanted = stretch(Kind::Holes, missing, holes);
-            assert_eq!(sample.stretch(remaining), wanted);
+            let wanted = fill_range(Kind::Holes, missing, holes);
+            assert_eq!(sample.fill_range(remaining), wanted);
         }
     }
 
@@ -520,17 +532,17 @@ mod tests {
 
     #[test]
     fn a_short_gap_before_a_backlog_is_not_filled_with_control_records() {
-        let gap = Stretch::between(Kind::Gap, 5, 6);
+        let gap = FillRange::between(Kind::Gap, 5, 6);
         for (method, source_offsets, way) in [
-            (Method::Append, 999, Way::Control),
-            (Method::Append, 1_000, Way::Bulk),
-            (Method::Takeover, 1_000, Way::Leave),
-            (Method::ControlRecords, 1_000, Way::Control),
+            (Method::Append, 999, FillStrategy::Control),
+            (Method::Append, 1_000, FillStrategy::Bulk),
+            (Method::Takeover, 1_000, FillStrategy::Leave),
+            (Method::ControlRecords, 1_000, FillStrategy::Control),
         ] {
             assert_eq!(
                 choose(
                     gap,
-                    Means {
+                    FillConditions {
                         source_offsets,
                         ..means(method)
                     }

@@ -19,14 +19,14 @@ use crate::types::TopicId;
 
 /// One mirror's state for a topic, according to its state record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tenure {
+pub enum MirrorTopicState {
     /// The topic is mirrored or paused.
     Mirrored,
     Stopping,
     Stopped,
 }
 
-impl Tenure {
+impl MirrorTopicState {
     pub fn of(record: &TopicValue) -> Self {
         match record.desired {
             DesiredState::Mirroring | DesiredState::Paused => Self::Mirrored,
@@ -40,9 +40,9 @@ impl Tenure {
 #[derive(Clone, Debug)]
 pub struct TopicClaims {
     pub mirror: Arc<str>,
-    pub own: Option<Tenure>,
+    pub own: Option<MirrorTopicState>,
     /// The other mirrors into the destination, by name.
-    pub others: BTreeMap<Arc<str>, Tenure>,
+    pub others: BTreeMap<Arc<str>, MirrorTopicState>,
     /// The deleted mirrors that had stopped a topic of this name.
     pub deleted_mirrors: Vec<StoppedTopicValue>,
     /// The topic of this name on the destination.
@@ -61,19 +61,19 @@ pub enum Standing {
     Recorded,
     /// This mirror has stopped the topic, and that other mirror has taken it over.
     HandedOver(Arc<str>),
-    Refused(TopicObstacle),
+    Refused(TopicBlocker),
 }
 
 /// Why a mirror must leave a topic alone. Each variant names the other mirror.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TopicObstacle {
+pub enum TopicBlocker {
     Loop(Arc<str>),
     CopiedBy(Arc<str>),
     /// Clients may use the topic, so only an operator's `start` takes it.
     StoppedBy(Arc<str>),
 }
 
-impl TopicObstacle {
+impl TopicBlocker {
     pub const fn code(&self) -> Code {
         match self {
             Self::Loop(_) => Code::MirrorLoop,
@@ -110,16 +110,16 @@ impl TopicObstacle {
 
 impl TopicClaims {
     pub fn standing(&self) -> Standing {
-        let obstacle = (self.reverse_mirror.clone().map(TopicObstacle::Loop))
-            .or_else(|| self.rival().map(TopicObstacle::CopiedBy))
-            .or_else(|| self.left_to_clients_by().map(TopicObstacle::StoppedBy));
-        if let Some(obstacle) = obstacle {
-            return Standing::Refused(obstacle);
+        let blocker = (self.reverse_mirror.clone().map(TopicBlocker::Loop))
+            .or_else(|| self.rival().map(TopicBlocker::CopiedBy))
+            .or_else(|| self.left_to_clients_by().map(TopicBlocker::StoppedBy));
+        if let Some(blocker) = blocker {
+            return Standing::Refused(blocker);
         }
 
         match (self.own, self.first_unfinished()) {
             (None, _) => Standing::New,
-            (Some(Tenure::Stopping | Tenure::Stopped), Some(other)) => {
+            (Some(MirrorTopicState::Stopping | MirrorTopicState::Stopped), Some(other)) => {
                 Standing::HandedOver(Arc::clone(other))
             }
             (Some(_), _) => Standing::Recorded,
@@ -136,7 +136,7 @@ impl TopicClaims {
     /// A mirror keeps a topic until its stop is complete.
     fn first_unfinished(&self) -> Option<&Arc<str>> {
         let mut others = self.others.iter();
-        others.find_map(|(name, tenure)| (*tenure != Tenure::Stopped).then_some(name))
+        others.find_map(|(name, tenure)| (*tenure != MirrorTopicState::Stopped).then_some(name))
     }
 
     /// The mirror that stopped the destination topic, so that clients may now write to it. If a
@@ -154,7 +154,7 @@ impl TopicClaims {
     /// Another mirror that has stopped the topic, unless this mirror has already started it.
     pub fn stopped_by(&self) -> Option<Arc<str>> {
         let mut others = self.others.iter();
-        let (name, _) = others.find(|(_, tenure)| **tenure != Tenure::Mirrored)?;
+        let (name, _) = others.find(|(_, tenure)| **tenure != MirrorTopicState::Mirrored)?;
         self.own.is_none().then(|| Arc::clone(name))
     }
 
@@ -174,9 +174,9 @@ impl TopicClaims {
 
 #[cfg(test)]
 mod tests {
+    use MirrorTopicState::{Mirrored, Stopped, Stopping};
     use Standing::{HandedOver, New, Recorded, Refused};
-    use Tenure::{Mirrored, Stopped, Stopping};
-    use TopicObstacle::{CopiedBy, Loop, StoppedBy};
+    use TopicBlocker::{CopiedBy, Loop, StoppedBy};
 
     use super::*;
 

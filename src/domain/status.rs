@@ -285,7 +285,7 @@ pub struct VerifiedStatus {
 }
 
 /// After this long without a response, the source may have more records than truemirror knows of.
-const SILENT_SECONDS: f64 = 3.0;
+const UNRESPONSIVE_SECONDS: f64 = 3.0;
 
 impl PartitionStatus {
     /// The lag in records, if known. While the source is unreachable, a lag of 0 counts as unknown,
@@ -293,7 +293,7 @@ impl PartitionStatus {
     pub fn known_lag(&self) -> Option<i64> {
         let is_silent = self
             .lag_seconds
-            .is_some_and(|seconds| seconds >= SILENT_SECONDS);
+            .is_some_and(|seconds| seconds >= UNRESPONSIVE_SECONDS);
         self.lag_records.filter(|lag| *lag > 0 || !is_silent)
     }
 

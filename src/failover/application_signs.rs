@@ -50,7 +50,7 @@ async fn signs_of_groups(destination: &Cluster, broker: BrokerId) -> Option<Sign
             protocol_type: group.protocol_type.as_str(),
             group_type: group.group_type.as_str(),
         };
-        let position = OutsidePosition::of_group(listing)?;
+        let position = OutsidePosition::from_group(listing)?;
         Some((position, format!("group {}", in_prose(listing.id))))
     });
     Some(signs.collect())
@@ -62,7 +62,7 @@ async fn signs_of_transactional_ids(destination: &Cluster) -> Signs {
     let ids = transactional_ids(destination, &[], request_timeout).await;
 
     let signs = ids.values().filter_map(|id| {
-        let position = OutsidePosition::of_transactional_id(id)?;
+        let position = OutsidePosition::from_transactional_id(id)?;
         Some((position, format!("transactional.id {}", in_prose(id))))
     });
     signs.collect()

@@ -84,7 +84,7 @@ impl LeftRecords<'_> {
             };
         }
 
-        self.count_behind_copies(copied, listing, stopped).await;
+        self.count_unmirrored_tails(copied, listing, stopped).await;
         if !uncopied.is_empty() {
             stopped.extend(self.compare_uncopied(uncopied).await);
         }
@@ -137,7 +137,7 @@ impl LeftRecords<'_> {
         stopped
     }
 
-    async fn count_behind_copies(
+    async fn count_unmirrored_tails(
         &self,
         partitions: Vec<TopicPartition>,
         listing: &Metadata,

@@ -9,14 +9,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failover::additions::{Listing, UNHEARD};
+use truemirror_domain::failover::additions::{Listing, NO_RESPONSE_TIMEOUT};
 use truemirror_domain::standing::{Standing, TopicClaims};
 use truemirror_domain::topics::desired::{TopicGate, another_source};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::context::MirrorContext;
 
 /// The shorter timeout for a source that was already unreachable.
-const GONE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
+const UNREACHABLE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The timeout for a listing. The operator waits for it.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,11 +34,11 @@ impl Lister {
         let contact = self.context.source_contact.view();
         let is_long_silent = contact
             .since_last_answer
-            .is_none_or(|since| since > UNHEARD);
+            .is_none_or(|since| since > NO_RESPONSE_TIMEOUT);
         let was_gone = contact.error.is_some() && is_long_silent;
 
         let time_limit = if was_gone {
-            GONE_SOURCE_TIMEOUT
+            UNREACHABLE_SOURCE_TIMEOUT
         } else {
             LISTING_TIMEOUT
         };

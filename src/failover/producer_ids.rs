@@ -14,7 +14,7 @@ use futures::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
 use truemirror_coordinator::Pairing;
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::producer_ids::{IDS_PER_SECOND, IdLevels, MARGIN};
@@ -41,7 +41,7 @@ const ATTEMPTS: usize = 20;
 type LastIds = BTreeMap<BrokerId, i64>;
 
 /// Why the standby is not known to be far enough ahead.
-enum Doubt {
+enum MarginProblem {
     Known(String),
     /// A request failed. This is reported only if it persists.
     Unanswered(String),
@@ -86,23 +86,25 @@ impl Periodic for IdJob<'_> {
         if plan.standby.is_none() {
             let destination = self.context.destination.name();
             let cause = format!("{destination} is not known to be the standby for all topics");
-            return self.rest(Some(Doubt::Known(cause)));
+            return self.rest(Some(MarginProblem::Known(cause)));
         }
 
         match self.next_comparison {
             Some(time) if Instant::now() < time => return Pause::UntilChange(PAUSE, Some(time)),
             Some(_) => {}
-            None => self.report(Some(Doubt::Known("they are being compared".to_owned()))),
+            None => self.report(Some(MarginProblem::Known(
+                "they are being compared".to_owned(),
+            ))),
         }
 
         let outcome = Box::pin(self.compare_and_advance()).await;
         let pause = match &outcome {
             Ok(()) if self.goal.is_some() => Duration::ZERO,
-            Err(Doubt::Unanswered(_)) => PAUSE,
-            Ok(()) | Err(Doubt::Known(_)) => self.context.refresh_interval,
+            Err(MarginProblem::Unanswered(_)) => PAUSE,
+            Ok(()) | Err(MarginProblem::Known(_)) => self.context.refresh_interval,
         };
-        if let Err(doubt) = outcome {
-            self.report(Some(doubt));
+        if let Err(warning) = outcome {
+            self.report(Some(warning));
         }
 
         self.next_comparison = Some(Instant::now() + pause);
@@ -111,27 +113,27 @@ impl Periodic for IdJob<'_> {
 }
 
 impl IdJob<'_> {
-    fn rest(&mut self, doubt: Option<Doubt>) -> Pause {
+    fn rest(&mut self, warning: Option<MarginProblem>) -> Pause {
         self.goal = None;
         self.next_comparison = None;
-        self.report(doubt);
+        self.report(warning);
         Pause::UntilChange(PAUSE, Some(Instant::now() + self.context.refresh_interval))
     }
 
-    fn report(&self, doubt: Option<Doubt>) {
-        let difference = doubt.map(|doubt| {
-            let has_known_cause = matches!(doubt, Doubt::Known(_));
-            let (Doubt::Known(detail) | Doubt::Unanswered(detail)) = doubt;
+    fn report(&self, warning: Option<MarginProblem>) {
+        let difference = warning.map(|warning| {
+            let has_known_cause = matches!(warning, MarginProblem::Known(_));
+            let (MarginProblem::Known(detail) | MarginProblem::Unanswered(detail)) = warning;
             let mirror = &self.context.mirror;
-            Difference {
+            ClusterDifference {
                 has_known_cause,
-                ..Difference::named(DifferenceKind::ProducerIds, None, mirror, detail)
+                ..ClusterDifference::named(DifferenceKind::ProducerIds, None, mirror, detail)
             }
         });
         self.context.jobs.compared_producer_ids(difference);
     }
 
-    async fn compare_and_advance(&mut self) -> Result<(), Doubt> {
+    async fn compare_and_advance(&mut self) -> Result<(), MarginProblem> {
         let MirrorContext {
             source,
             destination,
@@ -145,7 +147,7 @@ impl IdJob<'_> {
             active: self.highest_active,
             standby: standby.values().copied().min().unwrap_or(0),
         };
-        self.report(self.shortfall(levels));
+        self.report(self.margin_problem(levels));
 
         self.goal = self.goal.or_else(|| levels.goal());
         let Some(goal) = self.goal else {
@@ -172,10 +174,10 @@ impl IdJob<'_> {
         Ok(())
     }
 
-    fn shortfall(&self, levels: IdLevels) -> Option<Doubt> {
+    fn margin_problem(&self, levels: IdLevels) -> Option<MarginProblem> {
         let seconds = (levels.missing() / IDS_PER_SECOND).max(1);
         (levels.missing() > 0).then(|| {
-            Doubt::Known(format!(
+            MarginProblem::Known(format!(
                 "{} is at ID {}, and needs at least {seconds} s to get {MARGIN} ahead of {}, which is \
                  at ID {}",
                 self.context.destination.name(),
@@ -188,11 +190,11 @@ impl IdJob<'_> {
 }
 
 /// Takes one ID from each broker.
-async fn last_ids(cluster: &Cluster) -> Result<LastIds, Doubt> {
+async fn last_ids(cluster: &Cluster) -> Result<LastIds, MarginProblem> {
     let brokers = Vec::from_iter(cluster.leaders().brokers.keys().copied());
     if brokers.is_empty() {
         let cause = format!("{} has not listed its brokers", cluster.name());
-        return Err(Doubt::Unanswered(cause));
+        return Err(MarginProblem::Unanswered(cause));
     }
 
     let ids = try_join_all(brokers.iter().map(|broker| take_ids(cluster, *broker, 1))).await?;
@@ -201,10 +203,10 @@ async fn last_ids(cluster: &Cluster) -> Result<LastIds, Doubt> {
 
 /// Takes up to `count` IDs, and returns the highest. An ID without a transactional ID or a record
 /// leaves no state on the broker.
-async fn take_ids(cluster: &Cluster, broker: BrokerId, count: i64) -> Result<i64, Doubt> {
+async fn take_ids(cluster: &Cluster, broker: BrokerId, count: i64) -> Result<i64, MarginProblem> {
     let name = cluster.name();
     let unanswered = |cause: String| {
-        Doubt::Unanswered(format!(
+        MarginProblem::Unanswered(format!(
             "broker {broker} of {name} gives no producer ID: {cause}"
         ))
     };
@@ -226,7 +228,7 @@ async fn take_ids(cluster: &Cluster, broker: BrokerId, count: i64) -> Result<i64
         last_error = responses.last().map_or(last_error, |one| one.error_code);
         if last_error == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
             let remedy = cluster.tools().remedy(&["IdempotentWrite"], &["--cluster"]);
-            return Err(Doubt::Known(format!(
+            return Err(MarginProblem::Known(format!(
                 "truemirror is not authorized to get a producer ID on {name}; {remedy}"
             )));
         }

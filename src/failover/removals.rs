@@ -343,7 +343,7 @@ fn to_response(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) 
     let obstacles = removal
         .obstacles
         .iter()
-        .map(|obstacle| obstacle.message(clusters).into());
+        .map(|blocker| blocker.message(clusters).into());
 
     TopicRemoval {
         topic_name,

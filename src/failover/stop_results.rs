@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
-use truemirror_domain::failover::additions::UNHEARD;
+use truemirror_domain::failover::additions::NO_RESPONSE_TIMEOUT;
 use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -125,7 +125,7 @@ impl ResultJob {
 
         let asked_at = Instant::now();
         let mut listing = None;
-        if self.may_source_answer(stops, &stopped) {
+        if self.may_source_respond(stops, &stopped) {
             listing = self.list_source(stops).await;
         }
         if let Some(listing) = &listing {
@@ -147,8 +147,8 @@ impl ResultJob {
         let since_last_sign = self.context.source_contact.view().since_last_answer;
         let source = match (listing, since_last_sign) {
             (Some(_), _) => SourceAtEnd::Listed,
-            (None, Some(since)) if since < asked_at.elapsed() => SourceAtEnd::Hindered,
-            (None, _) => SourceAtEnd::Silent,
+            (None, Some(since)) if since < asked_at.elapsed() => SourceAtEnd::Blocked,
+            (None, _) => SourceAtEnd::Unreachable,
         };
         let empty = StopResult {
             source,
@@ -191,11 +191,11 @@ impl ResultJob {
     }
 
     /// False if the source shows no sign of life, so that a failover does not wait for it again.
-    fn may_source_answer(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &Stopped) -> bool {
+    fn may_source_respond(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &Stopped) -> bool {
         let since_last_answer = self.context.source_contact.view().since_last_answer;
         let mut partitions = stopped.values();
 
-        since_last_answer.is_some_and(|since| since < UNHEARD)
+        since_last_answer.is_some_and(|since| since < NO_RESPONSE_TIMEOUT)
             || stops.values().any(|stop| stop.source_has_answered)
             || partitions.any(|partition| partition.source_end_offset.is_some())
     }
@@ -226,7 +226,7 @@ impl ResultJob {
         let topics = last_listed.topics.iter();
         for (topic, listed) in topics.filter(|(topic, _)| stops.contains_key(*topic)) {
             for index in listed.partitions.keys() {
-                let without_copy = StoppedPartition::at(0, Ending::SourceSilent);
+                let without_copy = StoppedPartition::at(0, Ending::SourceUnresponsive);
                 let name = TopicPartition::of(topic, *index);
                 stopped.entry(name).or_insert(without_copy);
             }

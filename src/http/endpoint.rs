@@ -182,7 +182,7 @@ impl Endpoint {
     where
         F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
     {
-        let is_gzip = takes_gzip(headers);
+        let is_gzip = accepts_gzip(headers);
         let work = move || {
             let bytes = work()?;
             if !is_gzip {
@@ -235,7 +235,7 @@ fn internal_error(reason: &str) -> Response<Full<Bytes>> {
 }
 
 /// True if the client accepts gzip by name, and not with the weight 0.
-pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
+pub(super) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let accepted = headers.get(ACCEPT_ENCODING).map(HeaderValue::to_str);
     let Some(Ok(accepted)) = accepted else {
         return false;

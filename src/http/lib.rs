@@ -235,7 +235,7 @@ mod tests {
     use truemirror_metrics::Metrics;
     use truemirror_security::{CertificateFacts, TlsClient};
 
-    use super::endpoint::{PATHS, takes_gzip};
+    use super::endpoint::{PATHS, accepts_gzip};
     use super::*;
 
     struct Running {
@@ -451,9 +451,9 @@ mod tests {
         ] {
             let value = HeaderValue::from_static(accepted);
             let headers = HeaderMap::from_iter([(ACCEPT_ENCODING, value)]);
-            assert_eq!(takes_gzip(&headers), wanted, "{accepted}");
+            assert_eq!(accepts_gzip(&headers), wanted, "{accepted}");
         }
-        assert!(!takes_gzip(&HeaderMap::new()));
+        assert!(!accepts_gzip(&HeaderMap::new()));
     }
 
     #[tokio::test]

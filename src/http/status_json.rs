@@ -154,7 +154,7 @@ impl ReasonJson {
         Self {
             reason: reason.map(Reason::message),
             reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
-            under_repair: reason.is_some_and(Reason::is_repaired_unaided),
+            under_repair: reason.is_some_and(Reason::is_repaired_automatically),
         }
     }
 }

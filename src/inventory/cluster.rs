@@ -106,9 +106,9 @@ impl ClusterReader<'_> {
             }
             Ok(Err(error)) => Err(Unread::Unreachable(chain(&error).to_string())),
             Err(timed_out) => {
-                let hindrance = self.cluster.hindrance(asked_at);
-                Err(hindrance.map_or(timed_out, |hindrance| {
-                    Unread::Blocked(hindrance.to_string())
+                let access_blocker = self.cluster.access_blocker(asked_at);
+                Err(access_blocker.map_or(timed_out, |access_blocker| {
+                    Unread::Blocked(access_blocker.to_string())
                 }))
             }
         }
@@ -278,7 +278,7 @@ impl ClusterReader<'_> {
         let values = configs
             .iter()
             .map(|(key, entry)| (&**key, entry.value.as_deref()));
-        Ok(Settings::of_broker(&values.collect()))
+        Ok(Settings::from_broker_configs(&values.collect()))
     }
 
     async fn probe_default_access(&self, acls: &Acls) -> Result<DefaultAccess, Unread> {

@@ -37,7 +37,7 @@ impl GroupState {
         self.offsets.get(&name.topic)?.get(&name.partition).copied()
     }
 
-    pub fn commits(&self) -> impl Iterator<Item = (TopicPartition, i64)> {
+    pub fn committed_offsets(&self) -> impl Iterator<Item = (TopicPartition, i64)> {
         self.offsets.iter().flat_map(|(topic, offsets)| {
             offsets
                 .iter()

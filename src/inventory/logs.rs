@@ -43,7 +43,7 @@ impl SourceOffsets {
     }
 
     /// The source offsets that come after the end of the copy, `copy_end`.
-    pub fn behind(self, copy_end: i64) -> Range<i64> {
+    pub fn range_after(self, copy_end: i64) -> Range<i64> {
         // A copy is ahead of the last stable offset if the source has lost its tail.
         let start = copy_end.min(self.last_stable).max(self.log_start);
         start..self.high_watermark.max(start)
@@ -224,7 +224,7 @@ mod tests {
                 high_watermark,
                 log_end: high_watermark,
             };
-            assert_eq!(source.behind(copy_end), expected, "{case}");
+            assert_eq!(source.range_after(copy_end), expected, "{case}");
         }
     }
 }

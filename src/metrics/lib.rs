@@ -42,7 +42,7 @@ impl StateWrite {
 }
 
 /// The metrics that every partition has.
-const OF_PARTITIONS: &[PartitionMetric] = &[
+const PARTITION_METRICS: &[PartitionMetric] = &[
     PartitionMetric {
         name: "truemirror_partition_state",
         help: "Partition state, numbered as in KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 FAILED.",
@@ -493,7 +493,7 @@ impl Metrics {
     /// A metric cannot be encoded.
     pub fn text(&self) -> Result<String, prometheus::Error> {
         let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
-        let written = self.of_partitions.write(&mut text);
+        let written = self.partition_series.write(&mut text);
         written.map_err(|error| prometheus::Error::Msg(error.to_string()))?;
         Ok(text)
     }

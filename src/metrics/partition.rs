@@ -13,7 +13,7 @@ use prometheus::core::{Atomic, AtomicF64, AtomicI64, AtomicU64, Number};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
 
-use super::{Metrics, OF_PARTITIONS};
+use super::{Metrics, PARTITION_METRICS};
 
 /// A metric that every partition has.
 pub(super) struct PartitionMetric {
@@ -128,7 +128,7 @@ impl Table {
     pub(super) fn write(&self, text: &mut String) -> fmt::Result {
         let partitions: Vec<_> = self.lock().values().cloned().collect();
 
-        for metric in OF_PARTITIONS {
+        for metric in PARTITION_METRICS {
             let PartitionMetric {
                 name,
                 help,
@@ -171,12 +171,12 @@ impl Metrics {
             ..PartitionNumbers::default()
         });
 
-        Arc::clone(self.of_partitions.lock().entry(key).or_insert(numbers))
+        Arc::clone(self.partition_series.lock().entry(key).or_insert(numbers))
     }
 
     /// Removes the series of a partition. Remaining handles have no effect.
     pub fn remove_partition(&self, mirror: &str, partition: &TopicPartition) {
-        self.of_partitions
+        self.partition_series
             .lock()
             .remove(&(mirror.to_owned(), partition.clone()));
         self.no_open_transaction(mirror, partition);

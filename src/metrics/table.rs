@@ -23,7 +23,7 @@ macro_rules! table {
         #[derive(Clone, Debug)]
         pub struct Metrics {
             registry: prometheus::Registry,
-            of_partitions: partition::Table,
+            partition_series: partition::Table,
             $(#[doc = concat!("`", $name, "`")] $(#[$attribute])? $visibility $field: $kind,)*
         }
 
@@ -32,14 +32,14 @@ macro_rules! table {
                 let registry = prometheus::Registry::new();
                 Ok(Self {
                     $($field: table::register(&registry, $name, $help, $labels)?,)*
-                    of_partitions: partition::Table::default(),
+                    partition_series: partition::Table::default(),
                     registry,
                 })
             }
 
             /// Removes all series of a mirror. If the mirror starts again, its counters begin at 0.
             pub fn remove_mirror(&self, mirror: &str) {
-                self.of_partitions.remove_mirror(mirror);
+                self.partition_series.remove_mirror(mirror);
                 $(table::MetricType::remove_mirror(&self.$field, mirror);)*
             }
         }

@@ -4,7 +4,7 @@
 use truemirror_host::workers;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum JobAdmission {
     Granted,
     NoWorker,
     NoMemory,
@@ -12,12 +12,12 @@ pub(crate) enum Admission {
 
 /// `running` counts the jobs of the same kind. With `may_exceed_memory`, a job starts even without
 /// free memory. Callers allow that if no other work would ever free memory for it.
-pub(crate) fn admit(running: usize, may_exceed_memory: bool, has_room: bool) -> Admission {
+pub(crate) fn admit(running: usize, may_exceed_memory: bool, has_room: bool) -> JobAdmission {
     if running >= workers::count() {
-        Admission::NoWorker
+        JobAdmission::NoWorker
     } else if may_exceed_memory || has_room {
-        Admission::Granted
+        JobAdmission::Granted
     } else {
-        Admission::NoMemory
+        JobAdmission::NoMemory
     }
 }

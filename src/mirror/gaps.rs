@@ -12,7 +12,7 @@ use std::ops::Range;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use truemirror_domain::append::{self, is_of_truemirror};
-use truemirror_domain::fill::{FillStage, Way};
+use truemirror_domain::fill::{FillStage, FillStrategy};
 use truemirror_domain::partition::{State, Trim};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
@@ -124,7 +124,7 @@ pub(crate) fn delays_appends(
     if stage != FillStage::None
         || !is_mirroring(partition)
         || !partition.is_at_gap()
-        || partition.way(cx) != Some(Way::Bulk)
+        || partition.fill_strategy(cx) != Some(FillStrategy::Bulk)
     {
         return false;
     }

@@ -59,7 +59,7 @@ use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::Side;
 
 use self::append::{Appenders, Markers, OverlappedMarkers, Reads};
-use self::bulk::Bulks;
+use self::bulk::BulkFills;
 use self::changes::Changes;
 use self::compare::{Aligner, Verifier};
 use self::config_holds::ConfigHolds;
@@ -72,7 +72,7 @@ use self::keys::{PartitionKey, Tag};
 use self::memory::Memory;
 use self::partition::Partitions;
 use self::response::{PartitionResponse, Response, Written};
-use self::retention::Retention;
+use self::retention::Trimmer;
 use self::state_reader::StateReader;
 use self::state_writer::StateWriter;
 use self::status::{Limits, OpenTransactions, Reporter};
@@ -110,9 +110,9 @@ struct Mirror {
     state_writer: StateWriter,
     aligner: Aligner,
     verifier: Verifier,
-    retention: Retention,
+    retention: Trimmer,
     gaps: Gaps,
-    bulks: Bulks,
+    bulks: BulkFills,
     stops: Stops,
     takeovers: Takeovers,
     config_holds: ConfigHolds,
@@ -156,9 +156,9 @@ impl Mirror {
             state_writer: StateWriter::default(),
             aligner: Aligner::default(),
             verifier: Verifier::default(),
-            retention: Retention::default(),
+            retention: Trimmer::default(),
             gaps: Gaps::default(),
-            bulks: Bulks::default(),
+            bulks: BulkFills::default(),
             stops: Stops::default(),
             config_holds: ConfigHolds::default(),
             open_transactions: OpenTransactions::default(),
@@ -544,7 +544,7 @@ impl Mirror {
             Response::FillersDecided(decided) => self
                 .overlapped_markers
                 .decided(decided, partitions, cx, effects),
-            Response::FillersAnswered(answered) => {
+            Response::FillersResponded(answered) => {
                 self.overlapped_markers.answered(answered, partitions)
             }
             Response::Aligned {

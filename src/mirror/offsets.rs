@@ -16,11 +16,11 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the end offsets of a source log could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoEnds {
+pub(crate) enum EndOffsetsError {
     /// The leader refuses connections.
     Refused,
     /// There was no response in time, an error, or no leader.
-    Silent,
+    Unresponsive,
 }
 
 fn in_any_epoch<K>(targets: &[(K, TopicPartition)]) -> Vec<(TopicPartition, LeaderEpoch)> {
@@ -82,7 +82,7 @@ pub(crate) async fn read_source_ends<K>(
     broker: BrokerId,
     targets: Vec<(K, TopicPartition)>,
     timeout: Duration,
-) -> Vec<(K, Result<SourceEnds, NoEnds>)> {
+) -> Vec<(K, Result<SourceEnds, EndOffsetsError>)> {
     let partitions = in_any_epoch(&targets);
     // The order matters: if no transaction is open, the last stable offset is then not below the
     // high watermark.
@@ -97,9 +97,9 @@ pub(crate) async fn read_source_ends<K>(
             high_watermark,
         }),
         Some(Err(EndsError::Connect { source: error, .. })) if is_connection_refused(&error) => {
-            Err(NoEnds::Refused)
+            Err(EndOffsetsError::Refused)
         }
-        _ => Err(NoEnds::Silent),
+        _ => Err(EndOffsetsError::Unresponsive),
     };
     targets.into_iter().map(|(key, _)| (key, next())).collect()
 }

@@ -28,7 +28,7 @@ pub(crate) struct Ownership {
 /// Which batches a process may send. A stop leaves no control record that would make brokers reject
 /// the batches of a former owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AppendRight {
+pub(crate) enum AppendPermission {
     /// The process has the lease.
     All,
     /// The group coordinator is unreachable. A partition may continue its own appends, batch by
@@ -83,7 +83,7 @@ impl Ownership {
         self.frozen_after = self.group.lease().last_contact();
     }
 
-    pub(crate) fn append_right(&self) -> AppendRight {
+    pub(crate) fn append_permission(&self) -> AppendPermission {
         let lease = self.group.lease();
         // Keep this order: the membership shows a gap before the lease returns.
         let has_lease = lease.may_decide();
@@ -94,11 +94,11 @@ impl Ownership {
 
         let is_unbroken = self.group.membership().borrow().gaps == self.gaps;
         if is_unbroken && has_lease {
-            AppendRight::All
+            AppendPermission::All
         } else if is_unbroken && is_in_grace {
-            AppendRight::Continue
+            AppendPermission::Continue
         } else {
-            AppendRight::Nothing
+            AppendPermission::Nothing
         }
     }
 
@@ -117,11 +117,11 @@ impl Ownership {
 
 /// The source of a partition's permits. Dropping it revokes them.
 #[derive(Debug, Default)]
-pub(crate) struct Permits(Arc<()>);
+pub(crate) struct WritePermits(Arc<()>);
 
-impl Permits {
-    pub(crate) fn issue(&self, ownership: &Ownership) -> Permit {
-        Permit {
+impl WritePermits {
+    pub(crate) fn issue(&self, ownership: &Ownership) -> WritePermit {
+        WritePermit {
             ownership: ownership.clone(),
             issuer: Arc::downgrade(&self.0),
         }
@@ -131,12 +131,12 @@ impl Permits {
 /// A write can wait for its connection for longer than the process owns the partition. So it checks
 /// its permit after this wait.
 #[derive(Clone, Debug)]
-pub(crate) struct Permit {
+pub(crate) struct WritePermit {
     ownership: Ownership,
     issuer: Weak<()>,
 }
 
-impl Permit {
+impl WritePermit {
     pub(crate) fn covers(&self, partition: &TopicPartition) -> bool {
         self.issuer.strong_count() > 0 && self.ownership.owns(partition)
     }

@@ -34,7 +34,7 @@ use truemirror_wire::fillers::Filled;
 use truemirror_wire::recode::{Piece, RecodeError};
 
 use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
-use super::offsets::NoEnds;
+use super::offsets::EndOffsetsError;
 use super::share_groups::Search;
 
 /// The result of a search for other producers at the destination.
@@ -71,7 +71,7 @@ pub(crate) enum Response {
     },
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),
     FillersDecided(DecidedFillers),
-    FillersAnswered(AnsweredFillers),
+    FillersResponded(FillersResponse),
     Aligned {
         pair: FetcherKey,
         tag: Tag,
@@ -85,7 +85,7 @@ pub(crate) enum Response {
     },
     Written(Vec<Written>),
     StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
-    StopEnds(Vec<(Tag, Result<SourceEnds, NoEnds>)>),
+    StopEnds(Vec<(Tag, Result<SourceEnds, EndOffsetsError>)>),
     /// For each partition, a leader epoch of the source and its end.
     EpochEnds(Vec<(Tag, (LeaderEpoch, i64))>),
     RestingEnds {
@@ -156,11 +156,11 @@ pub(crate) enum PartitionResponse {
 pub(crate) struct DecidedFillers {
     pub(crate) broker: BrokerId,
     pub(crate) outcomes: Vec<(Tag, OverlappedFill)>,
-    pub(crate) response: BoxFuture<'static, AnsweredFillers>,
+    pub(crate) response: BoxFuture<'static, FillersResponse>,
 }
 
 /// The eventual response to such control batches, which frees their connection.
-pub(crate) struct AnsweredFillers {
+pub(crate) struct FillersResponse {
     pub(crate) broker: BrokerId,
     pub(crate) connection: u8,
     /// The holes that the log has shown as filled.

@@ -22,7 +22,7 @@ use super::context::Context;
 use super::effects::{Effects, PartitionAction};
 use super::keys::{PartitionKey, Tag};
 use super::offsets::read_log;
-use super::ownership::Permit;
+use super::ownership::WritePermit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
 use super::timed_cluster::TimedCluster;
@@ -33,7 +33,7 @@ use crate::offsets::read_several;
 const TRIM_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
-pub(crate) struct Retention {
+pub(crate) struct Trimmer {
     /// Topics for which the destination rejects DeleteRecords. This is logged once per topic.
     denied: HashSet<Arc<str>>,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Retention {
 /// The order to remove the offsets of a partition below `start`.
 struct Removal {
     tag: Tag,
-    permit: Permit,
+    permit: WritePermit,
     partition: TopicPartition,
     start: i64,
     clearance: Clearance,
@@ -203,7 +203,7 @@ async fn send_removals(
     Response::Partitions(outcomes.collect())
 }
 
-impl Retention {
+impl Trimmer {
     pub(crate) fn trimmed(
         &mut self,
         partition: &mut Partition,
@@ -298,7 +298,7 @@ pub(crate) fn bounds_read(
     foreign_writes::end_read(partition, high_watermark, cx, effects);
     partition.review_source_retention(cx);
 
-    if !partition.logs().seems_cut(start) {
+    if !partition.logs().seems_deleted_by_others(start) {
         let source_start = partition.logs().source_start;
         compare_starts(partition, start, source_start, cx, effects);
     } else if let Some(broker) = partition.source().broker() {

@@ -105,7 +105,7 @@ impl StateWriter {
                 if write.state == Some(PartitionState::LogTruncation)
                     && !partition.fill_stage().needs_cleaner()
                 {
-                    *partition.late_requests_mut() = LateRequests::of_first_owner();
+                    *partition.late_requests_mut() = LateRequests::for_first_owner();
                 }
 
                 self.wake(partition.key());

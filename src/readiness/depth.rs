@@ -46,7 +46,7 @@ impl Depth {
         DescribeReadinessRequest {
             mirror_names: mirror.map(Arc::from).into_iter().collect(),
             depth,
-            patience_ms: time_limit.as_millis().try_into().unwrap_or(i32::MAX),
+            timeout_ms: time_limit.as_millis().try_into().unwrap_or(i32::MAX),
             ..DescribeReadinessRequest::default()
         }
     }

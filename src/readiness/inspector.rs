@@ -109,7 +109,7 @@ impl Inspector {
     /// The worst reason why a switch must not stop these `topics` now, although it has compared
     /// their logs and synced their offsets.
     #[truemirror_host::boxed]
-    pub async fn look_before_stop(
+    pub async fn check_before_stop(
         &self,
         topics: &[Arc<str>],
         time_limit: Duration,

@@ -29,7 +29,7 @@ impl Report {
 
                 let is_own = verdict.mirror == mirror || finding.rules().concerns_both_mirrors;
                 finding.severity = if is_switch_running || !is_own {
-                    finding.severity.max(Severity::Task)
+                    finding.severity.max(Severity::ActionNeeded)
                 } else {
                     finding.severity_for_switch()
                 };
@@ -106,7 +106,7 @@ impl SwitchVerdict {
         if due.is_empty() {
             for finding in &mut findings {
                 if finding.is(Code::PathBroken) {
-                    finding.severity = Severity::Task;
+                    finding.severity = Severity::ActionNeeded;
                 }
             }
         }
@@ -126,7 +126,7 @@ impl SwitchVerdict {
     pub fn ignore_rights(&mut self) {
         for finding in &mut self.findings {
             if finding.is(Code::RightsMissing) || finding.is(Code::AccessRevoked) {
-                finding.severity = finding.severity.max(Severity::Task);
+                finding.severity = finding.severity.max(Severity::ActionNeeded);
             }
         }
     }

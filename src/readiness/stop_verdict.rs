@@ -11,10 +11,10 @@ use crate::verdict::{ClusterState, Finding, Report};
 /// Whether the cluster that a failover moves away from can be reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SourceContact {
-    Answers,
+    Reachable,
     /// A broker is up, but authentication, TLS or a quota blocks the connection.
-    Hindered,
-    Silent,
+    Blocked,
+    Unreachable,
     #[default]
     Unknown,
 }
@@ -22,9 +22,9 @@ pub enum SourceContact {
 impl SourceContact {
     const fn of(source: &ClusterState) -> Self {
         match source.answers {
-            Some(true) => Self::Answers,
-            Some(false) if source.is_hindered => Self::Hindered,
-            Some(false) => Self::Silent,
+            Some(true) => Self::Reachable,
+            Some(false) if source.is_hindered => Self::Blocked,
+            Some(false) => Self::Unreachable,
             None => Self::Unknown,
         }
     }
@@ -45,7 +45,7 @@ pub struct StopVerdict {
     /// The topics whose logs the verdict could not read, so their first records may be missing too.
     pub unchecked: BTreeSet<String>,
     /// Why the source may have unmirrored records in other topics too.
-    pub doubt: Option<String>,
+    pub uncertainty: Option<String>,
     pub contact: SourceContact,
     /// The destination is active for all topics of a pair, and the source is reachable.
     pub is_settled: bool,
@@ -70,9 +70,14 @@ impl StopVerdict {
             });
 
         let mut findings = report.into_findings(mirror, &is_selected);
-        let doubts = || findings.iter().filter(|doubt| doubt.leaves_loss_unknown());
-        let doubt = doubts().find_map(|doubt| doubt.text.lines().next().map(str::to_owned));
-        topics.extend(doubts().flat_map(|doubt| doubt.topics.clone()));
+        let doubts = || {
+            findings
+                .iter()
+                .filter(|uncertainty| uncertainty.leaves_loss_unknown())
+        };
+        let uncertainty =
+            doubts().find_map(|uncertainty| uncertainty.text.lines().next().map(str::to_owned));
+        topics.extend(doubts().flat_map(|uncertainty| uncertainty.topics.clone()));
         topics.retain(|topic| is_selected(topic));
 
         let failed_reads = findings.iter().filter(|finding| {
@@ -89,11 +94,11 @@ impl StopVerdict {
             incomplete: topics_with(Code::NotCopied),
             starting_late: topics_with(Code::StandbyStartsLate),
             unchecked,
-            is_settled: stands_by && contact == SourceContact::Answers && topics.is_empty(),
+            is_settled: stands_by && contact == SourceContact::Reachable && topics.is_empty(),
             contact,
             losses: findings,
             topics,
-            doubt: doubt.or(other_site),
+            uncertainty: uncertainty.or(other_site),
         }
     }
 }

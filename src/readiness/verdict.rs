@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use truemirror_domain::comparison::Comparison;
+use truemirror_domain::comparison::ClusterComparison;
 use truemirror_domain::failover::loss::{Loss, UNNAMED_CLUSTERS, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::{InFailover, LossEffect, Rules};
@@ -18,12 +18,12 @@ use truemirror_kafka::cluster::tools::Grantee;
 pub enum Severity {
     /// A blocker: a switch is rejected.
     #[serde(rename = "obstacle")]
-    Obstacle,
+    Blocker,
     /// A switch waits until this is resolved.
     Wait,
     /// Action needed: a switch works, but an operator has something to do.
     #[serde(rename = "task")]
-    Task,
+    ActionNeeded,
     /// Nobody needs to act.
     #[serde(other)]
     Note,
@@ -32,9 +32,9 @@ pub enum Severity {
 impl Severity {
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Obstacle => "obstacle",
+            Self::Blocker => "obstacle",
             Self::Wait => "wait",
-            Self::Task => "task",
+            Self::ActionNeeded => "task",
             Self::Note => "note",
         }
     }
@@ -99,15 +99,15 @@ impl Finding {
         self.code == code.name()
     }
 
-    pub fn is_obstacle(&self) -> bool {
-        self.severity == Severity::Obstacle
+    pub fn is_blocker(&self) -> bool {
+        self.severity == Severity::Blocker
     }
 
     /// The severity when switching in this mirror's direction. Revoked access blocks only that
     /// switch and not the pair as a whole, because a migration does not plan to fail back.
     pub fn severity_for_switch(&self) -> Severity {
         if self.is(Code::AccessRevoked) {
-            Severity::Obstacle
+            Severity::Blocker
         } else {
             self.severity
         }
@@ -124,7 +124,7 @@ impl Finding {
 
     /// True if a switch started now would be rejected, or would wait for this finding to clear.
     pub fn stalls_switch(&self) -> bool {
-        self.is_obstacle() || (self.blocks_switch() && self.rules().stalls_switch)
+        self.is_blocker() || (self.blocks_switch() && self.rules().stalls_switch)
     }
 
     /// True if the source has topics that no failover moves, and whose records nobody counts.
@@ -325,7 +325,7 @@ pub struct Verdict {
     /// All current differences between the clusters, including temporary ones. Not part of the
     /// JSON.
     #[serde(skip)]
-    pub comparison: Option<Comparison>,
+    pub comparison: Option<ClusterComparison>,
 }
 
 impl Verdict {
@@ -346,8 +346,8 @@ impl Verdict {
             self.destination.name
         );
         let remedy = "to find the cause, run: truemirror check";
-        let obstacle = Finding::new(Severity::Obstacle, Code::NotChecked, text, remedy);
-        self.findings = vec![obstacle];
+        let blocker = Finding::new(Severity::Blocker, Code::NotChecked, text, remedy);
+        self.findings = vec![blocker];
 
         if self.loss.is_some() {
             self.set_loss(Loss::unknown(Unknown::StatesUnread));
@@ -426,13 +426,13 @@ mod tests {
 
     #[test]
     fn only_blockers_and_waits_make_a_mirror_not_ready() {
-        use Severity::{Note, Obstacle, Task, Wait};
+        use Severity::{ActionNeeded, Blocker, Note, Wait};
 
         let cases: [(&[_], _); 4] = [
             (&[], true),
-            (&[Task, Note], true),
-            (&[Task, Wait], false),
-            (&[Obstacle], false),
+            (&[ActionNeeded, Note], true),
+            (&[ActionNeeded, Wait], false),
+            (&[Blocker], false),
         ];
         for (severities, expected) in cases {
             let finding = |severity: &Severity| Finding::new(*severity, Code::NotCopied, "", "");
@@ -447,7 +447,12 @@ mod tests {
     #[test]
     fn a_withdrawn_verdict_reports_not_checked_and_an_unknown_loss() {
         let mut verdict = Verdict {
-            findings: vec![Finding::new(Severity::Task, Code::NotCopied, "", "")],
+            findings: vec![Finding::new(
+                Severity::ActionNeeded,
+                Code::NotCopied,
+                "",
+                "",
+            )],
             ..Verdict::default()
         };
         verdict.set_loss(Loss::NONE);
@@ -467,8 +472,8 @@ mod tests {
             ..Finding::new(severity, Code::NotCopied, "", "")
         };
 
-        assert!(finding(Severity::Obstacle).is_warning_of_failover());
-        assert!(!finding(Severity::Task).is_warning_of_failover());
+        assert!(finding(Severity::Blocker).is_warning_of_failover());
+        assert!(!finding(Severity::ActionNeeded).is_warning_of_failover());
         assert!(!finding(Severity::Wait).is_awaited_by_switch());
     }
 

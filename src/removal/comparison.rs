@@ -28,7 +28,7 @@ pub enum TopicComparison {
     Same,
     /// A partition is ahead only by the control record that a stop wrote, so mirroring can
     /// continue.
-    BehindStop(String),
+    AheadByControlRecord(String),
     /// A partition becomes FAILED under every policy.
     Fails(String),
     /// A log could not be read.
@@ -80,7 +80,7 @@ impl Subject<'_> {
         let timeout = settings.request_timeout;
         let alignment = self
             .both_topics()
-            .foresee(
+            .preview_alignment(
                 &key,
                 &state,
                 self.common_records,
@@ -94,7 +94,7 @@ impl Subject<'_> {
             |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
         match alignment {
             Alignment::Equal(equal) => match equal.source_ends_at {
-                Some(end) => TopicComparison::BehindStop(in_partition(&behind_stop(end))),
+                Some(end) => TopicComparison::AheadByControlRecord(in_partition(&behind_stop(end))),
                 None => TopicComparison::Same,
             },
             Alignment::Unavailable(message) => TopicComparison::Unknown(in_partition(&message)),

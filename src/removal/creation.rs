@@ -20,7 +20,7 @@ use truemirror_kafka::admin::{
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::network::connection::Connection;
 
-use super::obstacle::{Obstacle, Resource, is_denied};
+use super::blocker::{RepairBlocker, Resource, is_denied};
 use super::subject::Subject;
 use super::unknown::Unknown;
 
@@ -55,15 +55,15 @@ async fn validate(
 }
 
 /// Why the topic could not be created again with its configs.
-pub(super) async fn creation_obstacle(
+pub(super) async fn creation_blocker(
     subject: &Subject<'_>,
     configs: &BySide<Configs>,
-) -> Result<Option<Obstacle>, Unknown> {
+) -> Result<Option<RepairBlocker>, Unknown> {
     let settings = subject.settings;
     let timeout = settings.request_timeout;
     let controller = subject.controller().await?;
     if !may_create(&controller, subject.name, timeout).await? {
-        return Ok(Some(Obstacle::Right {
+        return Ok(Some(RepairBlocker::MissingPermission {
             side: Side::Destination,
             operations: vec!["Create"],
             resource: Resource::Topic(subject.name.to_string()),
@@ -108,13 +108,13 @@ pub(super) async fn creation_obstacle(
             }
         }
         Err(error) if is_denied(&error) => {
-            if let Some(obstacle) = obstacle_by_brokers(subject).await? {
-                return Ok(Some(obstacle));
+            if let Some(blocker) = blocker_from_broker_configs(subject).await? {
+                return Ok(Some(blocker));
             }
         }
         Err(error) => {
             let step = "create a topic with the same partitions, replicas and configs";
-            return Obstacle::of_refusal(error, step).map(Some);
+            return RepairBlocker::from_refusal(error, step).map(Some);
         }
     }
 
@@ -122,15 +122,15 @@ pub(super) async fn creation_obstacle(
     if Tiering::of(&destination) != Tiering::Off {
         unvalidated.retain(|key, _| !key.starts_with("retention.") && &**key != "cleanup.policy");
     }
-    hold_obstacle(subject, &destination, unvalidated.into_iter().collect()).await
+    overrides_blocker(subject, &destination, unvalidated.into_iter().collect()).await
 }
 
 /// Why the existing topic would not accept these config overrides.
-pub(super) async fn hold_obstacle(
+pub(super) async fn overrides_blocker(
     subject: &Subject<'_>,
     effective: &Values,
     mut held: Vec<(Arc<str>, Arc<str>)>,
-) -> Result<Option<Obstacle>, Unknown> {
+) -> Result<Option<RepairBlocker>, Unknown> {
     if held.is_empty() {
         return Ok(None);
     }
@@ -146,14 +146,17 @@ pub(super) async fn hold_obstacle(
     {
         Ok(_) => Ok(None),
         Err(error) => {
-            Obstacle::of_refusal(error, "override the configs of the mirrored topic").map(Some)
+            RepairBlocker::from_refusal(error, "override the configs of the mirrored topic")
+                .map(Some)
         }
     }
 }
 
 /// The fallback if truemirror is not authorized to validate a creation under an unused name: it
 /// checks the number of brokers and their configs instead.
-async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, Unknown> {
+async fn blocker_from_broker_configs(
+    subject: &Subject<'_>,
+) -> Result<Option<RepairBlocker>, Unknown> {
     let topics = Topics::Named(vec![Arc::clone(subject.name)]);
     let metadata = subject.clusters.destination.refresh(topics).await;
     let metadata = metadata.map_err(Unknown::of)?;
@@ -172,7 +175,7 @@ async fn obstacle_by_brokers(subject: &Subject<'_>) -> Result<Option<Obstacle>, 
     } else {
         *replication.acceptable(brokers.count).start()
     };
-    Ok(brokers.obstacle(subject.name, factor))
+    Ok(brokers.blocker(subject.name, factor))
 }
 
 /// The configs of one destination broker; empty without the permission to read them.
@@ -205,10 +208,10 @@ struct Brokers {
 }
 
 impl Brokers {
-    fn obstacle(&self, topic: &Arc<str>, replication_factor: i16) -> Option<Obstacle> {
+    fn blocker(&self, topic: &Arc<str>, replication_factor: i16) -> Option<RepairBlocker> {
         let replicas = self.replicas_of_new_topic(replication_factor);
         if replicas > self.count {
-            return Some(Obstacle::Refused(format!(
+            return Some(RepairBlocker::Refused(format!(
                 "the new topic needs {replicas} brokers, and the destination has {}; start more \
                  brokers, or set mirror.topics.replication_factor",
                 self.count
@@ -217,7 +220,7 @@ impl Brokers {
 
         // Only a validation shows what a policy decides.
         let has_policy = self.configs.contains_key("create.topic.policy.class.name");
-        has_policy.then(|| Obstacle::Right {
+        has_policy.then(|| RepairBlocker::MissingPermission {
             side: Side::Destination,
             operations: vec!["Create"],
             resource: Resource::TopicPrefix(rescue_prefix(topic)),
@@ -268,11 +271,11 @@ mod tests {
                 replicas_of_old_topic,
             };
 
-            let outcome = match brokers.obstacle(&"orders".into(), replication_factor) {
+            let outcome = match brokers.blocker(&"orders".into(), replication_factor) {
                 None => "allowed",
-                Some(Obstacle::Refused(_)) => "too few brokers",
-                Some(Obstacle::Right { .. }) => "needs Create",
-                Some(obstacle) => panic!("{obstacle:?}"),
+                Some(RepairBlocker::Refused(_)) => "too few brokers",
+                Some(RepairBlocker::MissingPermission { .. }) => "needs Create",
+                Some(blocker) => panic!("{blocker:?}"),
             };
             assert_eq!(outcome, expected, "{config:?} {replication_factor}");
         }

@@ -23,29 +23,29 @@ pub type GroupPositions = BTreeMap<Arc<str>, OffsetsByPartition>;
 
 /// The committed offsets of all groups on one cluster.
 #[derive(Debug, Default)]
-pub struct ClusterCommits {
+pub struct ClusterGroupOffsets {
     by_topic: BTreeMap<Arc<str>, GroupPositions>,
     /// The groups whose offsets truemirror is not authorized to read.
     pub hidden: Vec<Arc<str>>,
 }
 
-impl ClusterCommits {
+impl ClusterGroupOffsets {
     /// Fails unless every coordinator responds.
     #[truemirror_host::boxed]
     pub async fn read(cluster: &Cluster, timeout: Duration) -> Result<Self, Unknown> {
         let groups = read_all_groups(cluster, &|_| true, timeout).await;
 
-        let mut commits = Self::default();
+        let mut consumer_offsets = Self::default();
         for (group, offsets) in groups.map_err(Unknown::of)?.offsets {
             match offsets {
                 Ok(offsets) => {
                     for (name, committed) in offsets {
-                        let groups = commits.by_topic.entry(name.topic).or_default();
+                        let groups = consumer_offsets.by_topic.entry(name.topic).or_default();
                         let of_group = groups.entry(Arc::clone(&group)).or_default();
                         of_group.insert(name.partition, committed.offset);
                     }
                 }
-                Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => commits.hidden.push(group),
+                Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => consumer_offsets.hidden.push(group),
                 // The group was deleted after the listing.
                 Err(ErrorCode::GROUP_ID_NOT_FOUND) => {}
                 Err(code) => {
@@ -54,7 +54,7 @@ impl ClusterCommits {
                 }
             }
         }
-        Ok(commits)
+        Ok(consumer_offsets)
     }
 
     pub fn of_topic(&self, topic: &str) -> GroupPositions {
@@ -77,14 +77,14 @@ pub struct GroupMoves {
 }
 
 impl Subject<'_> {
-    /// `commits` are the destination's committed offsets. The logs are compared only if deleting
+    /// `consumer_offsets` are the destination's committed offsets. The logs are compared only if deleting
     /// the topic would delete a committed offset.
     pub async fn group_moves(
         &self,
         extent: Extent<'_>,
-        commits: &ClusterCommits,
+        consumer_offsets: &ClusterGroupOffsets,
     ) -> Result<GroupMoves, Unknown> {
-        let Some(mut positions) = commits.by_topic.get(self.name).cloned() else {
+        let Some(mut positions) = consumer_offsets.by_topic.get(self.name).cloned() else {
             return Ok(GroupMoves::default());
         };
 
@@ -93,7 +93,7 @@ impl Subject<'_> {
             Extent::Ends(surpluses) => {
                 let cuts = surpluses.iter().map(|(index, cut)| (*index, cut.from));
                 let cuts = cuts.collect();
-                move_to_cuts(&mut positions, &cuts);
+                rewind_to_truncation(&mut positions, &cuts);
                 cuts
             }
         };
@@ -126,7 +126,7 @@ impl Subject<'_> {
 }
 
 /// Keeps only the committed offsets beyond the truncation point, and resets them to that point.
-fn move_to_cuts(positions: &mut GroupPositions, cuts: &OffsetsByPartition) {
+fn rewind_to_truncation(positions: &mut GroupPositions, cuts: &OffsetsByPartition) {
     for offsets in positions.values_mut() {
         let behind = cuts
             .iter()

@@ -16,10 +16,10 @@ use truemirror_kafka::admin::{Configs, describe_configs, effective, to_be_copied
 use truemirror_kafka::offsets::transactions::{Listing, listing};
 use truemirror_rescue::RescueTopic;
 
+use super::blocker::{RepairBlocker, Resource, is_denied};
 use super::control_records::{may_write_control_records, needs_control_records};
-use super::creation::{creation_obstacle, hold_obstacle};
-use super::needs::{Extent, destination_operations, logs_to_copy, long_prefix_obstacle};
-use super::obstacle::{Obstacle, Resource, is_denied};
+use super::creation::{creation_blocker, overrides_blocker};
+use super::needs::{Extent, destination_operations, logs_to_copy, long_prefix_blocker};
 use super::subject::Subject;
 use super::unknown::Unknown;
 
@@ -29,14 +29,17 @@ const TO_RESCUE: &str = "save the records that only the destination has";
 impl Subject<'_> {
     /// The steps that would fail once these records are gone; empty if the topic can be mirrored
     /// afterwards.
-    pub async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<Obstacle>, Unknown> {
+    pub async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<RepairBlocker>, Unknown> {
         let mut obstacles = Vec::new();
-        let at_source = self.copy_obstacle(Side::Source, &[READ, DESCRIBE_CONFIGS]);
+        let at_source = self.mirroring_blocker(Side::Source, &[READ, DESCRIBE_CONFIGS]);
         obstacles.extend(at_source.await?);
 
         let to_copy = logs_to_copy(extent, &self.ends(Side::Source).await?);
         let operations = destination_operations(extent, &to_copy, self.has_write_fence);
-        obstacles.extend(self.copy_obstacle(Side::Destination, &operations).await?);
+        obstacles.extend(
+            self.mirroring_blocker(Side::Destination, &operations)
+                .await?,
+        );
 
         // The other checks need these permissions.
         if !obstacles.is_empty() {
@@ -49,10 +52,10 @@ impl Subject<'_> {
         };
         match extent {
             Extent::Topic => {
-                obstacles.extend(long_prefix_obstacle(&to_copy, self.settings.prefix_limit));
-                obstacles.extend(creation_obstacle(self, &configs).await?);
+                obstacles.extend(long_prefix_blocker(&to_copy, self.settings.prefix_limit));
+                obstacles.extend(creation_blocker(self, &configs).await?);
             }
-            Extent::Ends(_) => obstacles.extend(self.config_obstacle(&configs).await?),
+            Extent::Ends(_) => obstacles.extend(self.config_blocker(&configs).await?),
         }
 
         // The permission is checked first, because finding out whether control records are needed
@@ -61,19 +64,19 @@ impl Subject<'_> {
             && !may_write_control_records(self).await?
             && needs_control_records(self, &effective(&configs.source), &to_copy).await?
         {
-            obstacles.push(Obstacle::no_control_records());
+            obstacles.push(RepairBlocker::no_control_records());
         }
 
         let transactions = listing(self.clusters.destination, self.settings.request_timeout).await;
         let transactions = transactions.map_err(|error| Unknown::Request(error.to_string()))?;
         if transactions == Listing::Denied {
-            obstacles.push(Obstacle::hidden_transactions());
+            obstacles.push(RepairBlocker::hidden_transactions());
         }
         Ok(obstacles)
     }
 
     /// Why the records that only the destination has could not be saved.
-    pub(super) async fn rescue_obstacle(&self) -> Result<Option<Obstacle>, Unknown> {
+    pub(super) async fn rescue_blocker(&self) -> Result<Option<RepairBlocker>, Unknown> {
         let topic = RescueTopic {
             name: &self.unused_name(),
             partitions: self.partition_count(Side::Destination),
@@ -90,43 +93,49 @@ impl Subject<'_> {
                     .await?
             }
             Err(error) if is_denied(&error) => vec!["Create", "Write", "Read"],
-            Err(error) => return Obstacle::of_refusal(error, "create the rescue topic").map(Some),
+            Err(error) => {
+                return RepairBlocker::from_refusal(error, "create the rescue topic").map(Some);
+            }
         };
-        Ok((!operations.is_empty()).then(|| Obstacle::Right {
-            side: Side::Destination,
-            operations,
-            resource: Resource::TopicPrefix(rescue_prefix(self.name)),
-            purpose: TO_RESCUE,
-        }))
+        Ok(
+            (!operations.is_empty()).then(|| RepairBlocker::MissingPermission {
+                side: Side::Destination,
+                operations,
+                resource: Resource::TopicPrefix(rescue_prefix(self.name)),
+                purpose: TO_RESCUE,
+            }),
+        )
     }
 
     /// Why the topic would not accept its config overrides after a truncation.
-    async fn config_obstacle(
+    async fn config_blocker(
         &self,
         configs: &BySide<Configs>,
-    ) -> Result<Option<Obstacle>, Unknown> {
+    ) -> Result<Option<RepairBlocker>, Unknown> {
         let source = topic_configs(&to_be_copied(&configs.source, &configs.destination));
         let destination = topic_configs(&configs.destination);
         let is_excluded = |key: &str| self.settings.config_exclude.matches(key);
 
         let held = to_be_held(&source, &destination, self.restored_configs, is_excluded);
-        hold_obstacle(self, &destination.effective, held).await
+        overrides_blocker(self, &destination.effective, held).await
     }
 
     /// The permissions on the topic that mirroring needs on one cluster, and that truemirror is
     /// missing.
-    async fn copy_obstacle(
+    async fn mirroring_blocker(
         &self,
         side: Side,
         needed: &[Operation],
-    ) -> Result<Option<Obstacle>, Unknown> {
+    ) -> Result<Option<RepairBlocker>, Unknown> {
         let operations = self.missing_operations(side, self.name, needed).await?;
-        Ok((!operations.is_empty()).then(|| Obstacle::Right {
-            side,
-            operations,
-            resource: Resource::Topic(self.name.to_string()),
-            purpose: TO_COPY,
-        }))
+        Ok(
+            (!operations.is_empty()).then(|| RepairBlocker::MissingPermission {
+                side,
+                operations,
+                resource: Resource::Topic(self.name.to_string()),
+                purpose: TO_COPY,
+            }),
+        )
     }
 
     /// The operations of `needed` that truemirror may not do on a topic. The topic need not exist.

@@ -4,23 +4,23 @@
 //! agree. It never changes a cluster.
 
 mod amount;
+mod blocker;
 mod comparison;
 mod control_records;
 mod creation;
 mod groups;
 mod later_steps;
 mod needs;
-mod obstacle;
 mod preview;
 mod subject;
 mod unknown;
 
 pub use self::amount::Amount;
+pub use self::blocker::{RepairBlocker, Resource};
 pub use self::comparison::{TopicComparison, rescue_starts_of};
 pub use self::creation::may_create;
-pub use self::groups::{ClusterCommits, GroupMoves, GroupPositions};
+pub use self::groups::{ClusterGroupOffsets, GroupMoves, GroupPositions};
 pub use self::needs::Extent;
-pub use self::obstacle::{Obstacle, Resource};
 pub use self::preview::{Preview, Removal};
 pub use self::subject::{Settings, Subject};
 pub use self::unknown::Unknown;

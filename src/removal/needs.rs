@@ -9,7 +9,7 @@ use truemirror_kafka::admin::permissions::{
 };
 use truemirror_verify::{Ends, Surplus};
 
-use super::obstacle::Obstacle;
+use super::blocker::RepairBlocker;
 
 /// The records that a removal takes away.
 #[derive(Clone, Copy, Debug)]
@@ -82,9 +82,9 @@ pub(super) fn destination_operations(
 
 /// A new topic starts at offset 0, so all offsets before the source's log start offset need
 /// fillers. Returns a blocker if there are more than `limit`.
-pub(super) fn long_prefix_obstacle(to_copy: &[LogToCopy], limit: i64) -> Option<Obstacle> {
+pub(super) fn long_prefix_blocker(to_copy: &[LogToCopy], limit: i64) -> Option<RepairBlocker> {
     let log = to_copy.iter().find(|log| log.source.log_start > limit)?;
-    Some(Obstacle::Fatal(format!(
+    Some(RepairBlocker::Fatal(format!(
         "source partition {} starts at offset {}, but mirror.fill.prefix_limit allows {limit} \
          fillers before it; nothing was deleted; raise this limit, or set mirror.fill.method = \
          \"takeover\"",
@@ -157,9 +157,9 @@ mod tests {
     #[test]
     fn deletion_is_blocked_if_the_source_log_start_exceeds_the_prefix_limit() {
         let to_copy = logs_to_copy(Extent::Topic, &source_ends());
-        assert_eq!(long_prefix_obstacle(&to_copy, 50), None);
+        assert_eq!(long_prefix_blocker(&to_copy, 50), None);
 
-        let Some(Obstacle::Fatal(message)) = long_prefix_obstacle(&to_copy, 49) else {
+        let Some(RepairBlocker::Fatal(message)) = long_prefix_blocker(&to_copy, 49) else {
             panic!("the prefix is longer than the limit");
         };
         assert!(message.starts_with("source partition 1 starts at offset 50"));

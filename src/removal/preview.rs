@@ -10,9 +10,9 @@ use truemirror_takeover::{Takeover, TakeoverError};
 use truemirror_verify::{Ends, Surplus};
 
 use super::amount::Amount;
+use super::blocker::RepairBlocker;
 use super::comparison::{TopicComparison, rescue_starts_of};
 use super::needs::Extent;
-use super::obstacle::Obstacle;
 use super::subject::Subject;
 use super::unknown::Unknown;
 
@@ -41,7 +41,7 @@ pub struct Removal {
     pub rescue_starts: Vec<(i32, i64)>,
     pub amount: Amount,
     /// Nothing is removed while there are any.
-    pub obstacles: Vec<Obstacle>,
+    pub obstacles: Vec<RepairBlocker>,
 }
 
 /// What the policy does with the result of a comparison.
@@ -58,7 +58,7 @@ impl Decision {
             TopicComparison::Same => {
                 Preview::Continues("all of its records also exist on the active cluster".to_owned())
             }
-            TopicComparison::BehindStop(message) => Preview::Continues(message),
+            TopicComparison::AheadByControlRecord(message) => Preview::Continues(message),
             TopicComparison::Fails(message) => Preview::Fails(message),
             TopicComparison::Unknown(message) => return Err(Unknown::Comparison(message)),
             TopicComparison::Differs(reason) => match policy {
@@ -96,7 +96,7 @@ impl Subject<'_> {
             && self.settings.rescue
             && removal.amount.only_at_destination > 0
         {
-            removal.obstacles.extend(self.rescue_obstacle().await?);
+            removal.obstacles.extend(self.rescue_blocker().await?);
         }
         Ok(preview)
     }
@@ -173,7 +173,7 @@ impl Subject<'_> {
         }
 
         let mut obstacles = self.obstacles(Extent::Ends(&cuts)).await?;
-        obstacles.extend(self.takeover_obstacle(takeover, &cuts).await);
+        obstacles.extend(self.takeover_blocker(takeover, &cuts).await);
 
         let rescue_starts = rescue_starts_of(&cuts);
         let amount = self.amount(Extent::Ends(&cuts), &rescue_starts).await?;
@@ -189,11 +189,11 @@ impl Subject<'_> {
 
     /// Why truemirror could not perform these truncations. A retriable error is not a blocker,
     /// because the truncation proceeds once the error clears.
-    async fn takeover_obstacle(
+    async fn takeover_blocker(
         &self,
         takeover: Option<&Takeover>,
         cuts: &[(i32, Surplus)],
-    ) -> Option<Obstacle> {
+    ) -> Option<RepairBlocker> {
         let takeover = takeover?;
         let uploads = takeover.check_uploads(&self.cuts(cuts)).await;
         let checked = match uploads {
@@ -205,7 +205,7 @@ impl Subject<'_> {
             return None;
         };
         let message = with_command(&message, &self.settings.mirror, self.name);
-        Some(Obstacle::Fatal(message))
+        Some(RepairBlocker::Fatal(message))
     }
 }
 
@@ -223,7 +223,10 @@ mod tests {
         ];
         let cases = [
             (TopicComparison::Same, ["continues"; 3]),
-            (TopicComparison::BehindStop(why()), ["continues"; 3]),
+            (
+                TopicComparison::AheadByControlRecord(why()),
+                ["continues"; 3],
+            ),
             (TopicComparison::Fails(why()), ["fails"; 3]),
             (TopicComparison::Unknown(why()), ["unknown"; 3]),
             (

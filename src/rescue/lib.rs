@@ -46,7 +46,7 @@ use self::writer::Writer;
 
 /// The maximum number of passes over a topic. Each pass saves what other programs have written
 /// since the previous one.
-const MOST_PASSES: u32 = 10;
+const MAX_PASSES: u32 = 10;
 
 /// Why records could not be saved. Nothing may be deleted or truncated then.
 #[derive(Debug, thiserror::Error)]
@@ -209,7 +209,7 @@ impl Rescue {
         let mut saved_ends: BTreeMap<i32, i64> = BTreeMap::new();
         let mut records = 0_u64;
 
-        for _ in 0..MOST_PASSES {
+        for _ in 0..MAX_PASSES {
             let saves = stream::iter(0..self.parts.partitions).map(async |index| {
                 let partition = TopicPartition::new(&self.parts.topic, index);
                 let bounds = self.read_bounds(&partition).await?;

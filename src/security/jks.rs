@@ -121,8 +121,8 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Zeroizing<
         mask = sha1(password, &[mask.as_ref()]);
     }
 
-    let is_right = sha1(password, &[key.as_slice()]).as_ref() == checksum.as_slice();
-    is_right.then_some(key)
+    let is_correct = sha1(password, &[key.as_slice()]).as_ref() == checksum.as_slice();
+    is_correct.then_some(key)
 }
 
 /// The hash of the password in UTF-16 and of `parts`.

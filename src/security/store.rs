@@ -219,8 +219,8 @@ mod tests {
 
     #[test]
     fn trust_stores_of_keytool_and_openssl_are_read() {
-        let authority = CertificateDer::from_pem_slice(&store("ca.pem")).unwrap();
-        assert!(!is_store(&store("ca.pem")) && !is_store(&authority));
+        let ca = CertificateDer::from_pem_slice(&store("ca.pem")).unwrap();
+        assert!(!is_store(&store("ca.pem")) && !is_store(&ca));
         for (name, password) in [
             ("trust.jks", SECRET),
             ("trust.jks", None),
@@ -229,7 +229,7 @@ mod tests {
             ("trust-openssl.p12", SECRET),
         ] {
             assert!(is_store(&store(name)), "{name}");
-            let wanted = Ok(vec![authority.clone()]);
+            let wanted = Ok(vec![ca.clone()]);
             assert_eq!(trusted(&store(name), password), wanted, "{name}");
         }
         // The issuers of a key are not trusted.

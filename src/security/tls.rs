@@ -87,7 +87,7 @@ impl TlsClient {
     /// it. With TLS 1.3, a server rejects our certificate only after the handshake.
     pub fn later(&self, error: &io::Error) -> Option<TlsError> {
         let inner = error.get_ref()?.downcast_ref()?;
-        Some(TlsError::of_rustls(inner, self.shows_certificate))
+        Some(TlsError::from_rustls(inner, self.shows_certificate))
     }
 }
 
@@ -148,7 +148,7 @@ impl TlsServer {
 /// The part of a client's TLS settings that cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnusablePart {
-    Authorities,
+    Ca,
     KeyPassword,
     Identity,
 }
@@ -164,7 +164,7 @@ impl UnusablePart {
         match &tls.identity {
             Some(identity) if has_roots && has_locked_key(identity) => Self::KeyPassword,
             Some(_) if has_roots => Self::Identity,
-            _ => Self::Authorities,
+            _ => Self::Ca,
         }
     }
 }
@@ -195,7 +195,7 @@ fn client_config(
         Some(location) => roots_of(location)?,
         None => (system_roots()?, Vec::new()),
     };
-    let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
+    let ca_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
         .build()
         .map_err(|error| FileError::new(&error))?;
 
@@ -209,7 +209,7 @@ fn client_config(
         .map_err(|error| FileError::new(&error))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Trusted {
-            authorities,
+            ca_verifier,
             listed,
             any_host: !tls.verify_hostname,
         }));

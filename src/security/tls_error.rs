@@ -59,7 +59,7 @@ impl TlsError {
     /// that the server requires one.
     pub(super) fn of(error: io::Error, has_certificate: bool) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(cause) => Self::of_rustls(cause, has_certificate),
+            Some(cause) => Self::from_rustls(cause, has_certificate),
             None => match error.kind() {
                 io::ErrorKind::UnexpectedEof
                 | io::ErrorKind::ConnectionReset
@@ -69,10 +69,10 @@ impl TlsError {
         }
     }
 
-    pub(super) fn of_rustls(error: &rustls::Error, has_certificate: bool) -> Self {
+    pub(super) fn from_rustls(error: &rustls::Error, has_certificate: bool) -> Self {
         match error {
             rustls::Error::InvalidMessage(_) => Self::NotTls,
-            rustls::Error::InvalidCertificate(fault) => Self::of_certificate(fault),
+            rustls::Error::InvalidCertificate(fault) => Self::from_certificate_error(fault),
             rustls::Error::AlertReceived(alert) => Self::Refused {
                 alert: format!("{alert:?}"),
                 why: alert_message(*alert, has_certificate),
@@ -81,7 +81,7 @@ impl TlsError {
         }
     }
 
-    fn of_certificate(error: &CertificateError) -> Self {
+    fn from_certificate_error(error: &CertificateError) -> Self {
         Self::Certificate {
             why: certificate_message(error),
         }
@@ -91,7 +91,7 @@ impl TlsError {
     /// this host and has not expired. The released variant has only a text field, so this checks
     /// how the text begins.
     #[doc(hidden)]
-    pub fn may_lack_authority(&self) -> bool {
+    pub fn may_be_untrusted_ca(&self) -> bool {
         let Self::Certificate { why } = self else {
             return false;
         };

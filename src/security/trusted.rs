@@ -13,7 +13,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 /// The certificates that are accepted.
 #[derive(Debug)]
 pub(super) struct Trusted {
-    pub(super) authorities: Arc<WebPkiServerVerifier>,
+    pub(super) ca_verifier: Arc<WebPkiServerVerifier>,
     /// The certificates in `ca_file`, which a broker may present directly. A self-signed
     /// certificate is its own CA. Most of them are marked as CA certificates, which the usual check
     /// rejects from a server.
@@ -110,7 +110,7 @@ fn check_listed(
 impl Trusted {
     /// Decides about a certificate that is not for `host`. The host is checked last, so everything
     /// else about the certificate is valid.
-    fn judge_other_host(
+    fn handle_host_mismatch(
         &self,
         certificate: &CertificateDer<'_>,
         host: &ServerName<'_>,
@@ -145,7 +145,7 @@ impl ServerCertVerifier for Trusted {
         let outcome = if self.listed.contains(end_entity) {
             check_listed(end_entity, server_name, now).map(|()| ServerCertVerified::assertion())
         } else {
-            self.authorities.verify_server_cert(
+            self.ca_verifier.verify_server_cert(
                 end_entity,
                 intermediates,
                 server_name,
@@ -167,7 +167,7 @@ impl ServerCertVerifier for Trusted {
             Err(Error::InvalidCertificate(
                 why @ (CertificateError::NotValidForName
                 | CertificateError::NotValidForNameContext { .. }),
-            )) => self.judge_other_host(end_entity, server_name, why),
+            )) => self.handle_host_mismatch(end_entity, server_name, why),
             outcome => outcome,
         }
     }
@@ -178,7 +178,7 @@ impl ServerCertVerifier for Trusted {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities
+        self.ca_verifier
             .verify_tls12_signature(message, certificate, signed)
     }
 
@@ -188,12 +188,12 @@ impl ServerCertVerifier for Trusted {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities
+        self.ca_verifier
             .verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
+        self.ca_verifier.supported_verify_schemes()
     }
 }
 
@@ -226,9 +226,9 @@ mod tests {
             roots.add((*certificate).clone()).unwrap();
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+        let ca_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
         Trusted {
-            authorities: authorities.build().unwrap(),
+            ca_verifier: ca_verifier.build().unwrap(),
             listed: listed.iter().map(|one| (*one).clone()).collect(),
             any_host,
         }
@@ -268,15 +268,15 @@ mod tests {
     #[test]
     fn certificates_that_only_java_accepts_are_rejected_with_a_specific_cause() {
         let key = KeyPair::generate().unwrap();
-        let mut authority = CertificateParams::default();
-        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let verifier = trusted(&[authority.self_signed(&key).unwrap().der()], false);
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let verifier = trusted(&[ca.self_signed(&key).unwrap().der()], false);
         let mut broker = CertificateParams::default();
         broker
             .distinguished_name
             .push(DnType::CommonName, "kafka-1");
         let unnamed = broker
-            .signed_by(&key, &rcgen::Issuer::new(authority, &key))
+            .signed_by(&key, &rcgen::Issuer::new(ca, &key))
             .unwrap();
         let old = CertificateDer::from_slice(include_bytes!("../../tests/data/version-1.der"));
         for (certificate, host, wanted) in [

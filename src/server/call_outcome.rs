@@ -48,10 +48,10 @@ impl CallOutcome {
         let code = response.error_code();
         let outcome = match R::results(response) {
             // In this case, the top-level code only repeats the first topic error.
-            ChangeResults::Topics(topics @ [_, ..]) => Self::of_topics(topics, code),
-            _ if !code.is_none() => Self::new(CommandResult::of_error(code)),
+            ChangeResults::Topics(topics @ [_, ..]) => Self::from_topics(topics, code),
+            _ if !code.is_none() => Self::new(CommandResult::from_error(code)),
             ChangeResults::Topics(_) => Self::new(CommandResult::NothingToDo),
-            ChangeResults::Switch(switch) => Self::of_switch(switch),
+            ChangeResults::Switch(switch) => Self::from_switch(switch),
             ChangeResults::None => Self::new(CommandResult::Accepted),
         };
 
@@ -62,13 +62,13 @@ impl CallOutcome {
         }
     }
 
-    fn of_topics(topics: &[MirrorTopicResult], first_error: ErrorCode) -> Self {
+    fn from_topics(topics: &[MirrorTopicResult], first_error: ErrorCode) -> Self {
         let (accepted, refused): (Vec<_>, Vec<_>) =
             topics.iter().partition(|topic| topic.error_code.is_none());
         let result = if refused.is_empty() {
             CommandResult::Accepted
         } else if accepted.is_empty() {
-            CommandResult::of_error(first_error)
+            CommandResult::from_error(first_error)
         } else {
             CommandResult::PartlyRefused
         };
@@ -80,7 +80,7 @@ impl CallOutcome {
         }
     }
 
-    fn of_switch(switch: &SwitchResult) -> Self {
+    fn from_switch(switch: &SwitchResult) -> Self {
         let result = if switch.obstacle.is_some() || switch.id < 0 {
             CommandResult::Refused
         } else if switch.was_running {

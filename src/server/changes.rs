@@ -8,7 +8,7 @@ use std::sync::Arc;
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::shard::{Refusal, TopicChange};
-use truemirror_domain::standing::{Standing, TopicObstacle};
+use truemirror_domain::standing::{Standing, TopicBlocker};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorTopicName, MirrorTopicResult, TopicsResponse};
 
@@ -89,8 +89,8 @@ impl MirrorService {
 
     /// True if another mirror, possibly a deleted one, has stopped the topic, and this mirror has
     /// not started mirroring it.
-    pub(super) fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+    pub(super) fn is_stopped_by_other_mirror(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let standing = self.states.model().topic_claims(mirror, topic).standing();
-        matches!(standing, Standing::Refused(TopicObstacle::StoppedBy(_)))
+        matches!(standing, Standing::Refused(TopicBlocker::StoppedBy(_)))
     }
 }

@@ -12,7 +12,7 @@ use tracing::info;
 use truemirror_security::Roles;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
-    COMMAND_CLIENT_ID, OperatorAct, PEER_CLIENT_ID, ReportCommandRequest, RequestedChange,
+    COMMAND_CLIENT_ID, OperatorAction, PEER_CLIENT_ID, ReportCommandRequest, RequestedChange,
     typed_name,
 };
 
@@ -97,7 +97,7 @@ impl CommandLog {
             Some(Step::Forwarded)
         } else if typed.is_some() && change.dry_run {
             Some(Step::Preview)
-        } else if typed.is_some() && change.act == OperatorAct::AbandonSource {
+        } else if typed.is_some() && change.act == OperatorAction::AbandonSource {
             Some(Step::AbandonSource)
         } else {
             None
@@ -119,7 +119,7 @@ impl CommandLog {
     }
 
     pub(super) fn end(&self, mut line: CallLine, outcome: CallOutcome) {
-        let is_retriable = outcome.code.is_some_and(ErrorCode::is_of_coordinator);
+        let is_retriable = outcome.code.is_some_and(ErrorCode::is_coordinator_error);
         line.outcome = outcome;
 
         // Other programs may keep their connection open for a long time, so their lines are not
@@ -155,7 +155,7 @@ impl Drop for CallLine {
     fn drop(&mut self) {
         let outcome = &self.outcome;
         let result = if self.change.dry_run {
-            outcome.result.of_dry_run()
+            outcome.result.dry_run_text()
         } else {
             outcome.result.to_string()
         };

@@ -97,9 +97,9 @@ impl<S: Service> Connection<S> {
             unsent: VecDeque::new(),
             held_bytes: 0,
             requests: 0,
-            quiet_since: Instant::now(),
+            idle_since: Instant::now(),
             sending_since: Instant::now(),
-            was_taking: true,
+            was_reading: true,
         };
         let end = exchange.run(&self).await;
         debug!(
@@ -173,11 +173,11 @@ struct Exchange<R, W> {
     /// The number of requests so far.
     requests: u64,
     /// When the connection became idle.
-    quiet_since: Instant,
+    idle_since: Instant,
     /// When sending of the first frame in `unsent` began.
     sending_since: Instant,
     /// Whether the last wait for an event included reading from the peer.
-    was_taking: bool,
+    was_reading: bool,
 }
 
 /// The progress of one write.
@@ -212,15 +212,15 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
             }
 
             // The time in which we do not read must not count against the peer.
-            let taking = end.is_none()
+            let is_reading = end.is_none()
                 && in_flight < options.max_in_flight
                 && self.held_bytes < options.request_max_bytes;
-            if taking && !self.was_taking {
+            if is_reading && !self.was_reading {
                 self.frames.restart_clock();
             }
-            self.was_taking = taking;
+            self.was_reading = is_reading;
 
-            match self.event(connection, taking, end.is_none()).await {
+            match self.event(connection, is_reading, end.is_none()).await {
                 Event::Stop => end = Some(CloseReason::Stopped),
                 Event::Wrote(Ok(Sent::Bytes(1..))) => {}
                 Event::Wrote(Ok(Sent::Frame)) => self.sent(),
@@ -240,7 +240,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
                     let after = options.write_timeout;
                     return CloseReason::Rejected(ConnectionError::SlowReader { after });
                 }
-                Event::ReadDeadline => end = Some(self.too_late(options)),
+                Event::ReadDeadline => end = Some(self.read_timeout_reason(options)),
                 // The peer cannot read the remaining responses.
                 Event::Frame(Err(ReadEnd::Gone)) => return CloseReason::Gone,
                 Event::Frame(Err(ReadEnd::Rejected(error))) => {
@@ -259,7 +259,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
     async fn event<S: Service>(
         &mut self,
         connection: &Connection<S>,
-        taking: bool,
+        is_reading: bool,
         is_open: bool,
     ) -> Event {
         let options = &*connection.options;
@@ -267,8 +267,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         let read_deadline = self.read_deadline(options);
 
         let write_deadline = self.sending_since + options.write_timeout;
-        let awaits_request = taking && read_deadline.is_some();
-        let read_deadline = read_deadline.unwrap_or(self.quiet_since);
+        let awaits_request = is_reading && read_deadline.is_some();
+        let read_deadline = read_deadline.unwrap_or(self.idle_since);
 
         tokio::select! {
             biased;
@@ -277,7 +277,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
                 Event::Wrote(wrote)
             }
             Some(response) = self.in_progress.next() => Event::Responded(response),
-            frame = self.frames.next(), if taking => Event::Frame(frame),
+            frame = self.frames.next(), if is_reading => Event::Frame(frame),
             () = sleep_until(write_deadline), if sending => Event::WriteDeadline,
             () = sleep_until(read_deadline), if awaits_request => Event::ReadDeadline,
         }
@@ -292,15 +292,15 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
             return None;
         }
         // A new connection must send a request soon: it takes a slot that another client may need.
-        let silence = if self.requests == 0 {
+        let allowed_idle_time = if self.requests == 0 {
             options.frame_timeout
         } else {
             options.idle_timeout
         };
-        Some(self.quiet_since + silence)
+        Some(self.idle_since + allowed_idle_time)
     }
 
-    fn too_late(&self, options: &ListenerOptions) -> CloseReason {
+    fn read_timeout_reason(&self, options: &ListenerOptions) -> CloseReason {
         if self.frames.begun().is_none() && self.requests > 0 {
             return CloseReason::Idle;
         }
@@ -334,19 +334,19 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
     fn sent(&mut self) {
         self.unsent.pop_front();
         self.sending_since = Instant::now();
-        self.quiet_since = self.sending_since;
+        self.idle_since = self.sending_since;
     }
 
     /// Closes the connection without losing the last responses. Closing a socket with unread bytes
     /// resets the connection, which would discard them.
     async fn close(self, options: &ListenerOptions) {
-        const READ_OVER_BYTES: u64 = 64 * 1024;
+        const MAX_DISCARDED_BYTES: u64 = 64 * 1024;
         let Self {
             frames, mut write, ..
         } = self;
         let closing = async {
             if write.shutdown().await.is_ok() {
-                let mut rest = frames.into_inner().take(READ_OVER_BYTES);
+                let mut rest = frames.into_inner().take(MAX_DISCARDED_BYTES);
                 // Read the remaining bytes, and drop them.
                 tokio::io::copy(&mut rest, &mut tokio::io::sink())
                     .await

@@ -159,7 +159,7 @@ impl ConnectionError {
     }
 
     /// Finds the cause of a bad length field: often the peer speaks TLS or HTTP.
-    pub(super) fn of_length(prefix: [u8; 4], error: FrameLengthError) -> Self {
+    pub(super) fn from_length_error(prefix: [u8; 4], error: FrameLengthError) -> Self {
         const METHODS: [&[u8; 4]; 8] = [
             b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"CONN", b"PRI ",
         ];
@@ -197,7 +197,7 @@ impl ErrorLog {
 
     /// The maximum number of kinds logged in this time, since a peer can make up any number of API
     /// keys.
-    const MOST: usize = 256;
+    const MAX_KINDS: usize = 256;
 
     pub(super) fn new(metrics: Metrics) -> Self {
         Self {
@@ -241,9 +241,9 @@ impl ErrorLog {
             last.at = now;
             return Some(std::mem::take(&mut last.untold));
         }
-        if logged.len() >= Self::MOST {
+        if logged.len() >= Self::MAX_KINDS {
             logged.retain(|_, logged| fresh(logged));
-            if logged.len() >= Self::MOST {
+            if logged.len() >= Self::MAX_KINDS {
                 return None;
             }
         }
@@ -283,10 +283,10 @@ mod tests {
             let should_log = |address| error_log.should_log(kind(address, 3), now);
             (0..10_000).filter_map(should_log).count()
         };
-        assert_eq!(logged(start), ErrorLog::MOST);
+        assert_eq!(logged(start), ErrorLog::MAX_KINDS);
         let later = start + ErrorLog::PAUSE;
-        assert_eq!(logged(later), ErrorLog::MOST);
-        assert!(error_log.logged.lock().unwrap().len() <= ErrorLog::MOST);
+        assert_eq!(logged(later), ErrorLog::MAX_KINDS);
+        assert!(error_log.logged.lock().unwrap().len() <= ErrorLog::MAX_KINDS);
     }
 
     #[test]
@@ -303,7 +303,7 @@ mod tests {
             let length = i32::from_be_bytes(prefix);
             let error = FrameLengthError { length, max: 10 };
             assert_eq!(
-                ConnectionError::of_length(prefix, error).label(),
+                ConnectionError::from_length_error(prefix, error).label(),
                 label,
                 "{prefix:?}"
             );

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_coordinator::LastRounds;
+use truemirror_coordinator::PendingFinalSyncs;
 use truemirror_coordinator::messages::refused;
 use truemirror_domain::reasons::{Code, Reason, with_command};
 use truemirror_domain::shard::Refusal;
@@ -188,7 +188,7 @@ impl MirrorService {
         mirror: &Arc<str>,
         status: Option<&MirrorStatus>,
         records: &BTreeMap<Arc<str>, TopicValue>,
-        last_rounds: &LastRounds,
+        last_rounds: &PendingFinalSyncs,
     ) -> BTreeMap<TopicPartition, DescribedMirrorPartition> {
         let mut partitions = BTreeMap::new();
         for (key, value) in self.states.model().partitions_of(mirror) {
@@ -352,7 +352,7 @@ fn describe_recorded_partition(
     key: &MirrorPartition,
     value: &PartitionValue,
     topic: Option<&TopicValue>,
-    last_rounds: &LastRounds,
+    last_rounds: &PendingFinalSyncs,
 ) -> DescribedMirrorPartition {
     let partition_state = value.shown_state();
     let mut shown_state = topic.map_or(partition_state, |topic| topic.shown(partition_state));

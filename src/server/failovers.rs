@@ -88,7 +88,7 @@ impl MirrorService {
         if request.ignore_rights {
             verdict.ignore_rights();
         }
-        if let Some(obstacle) = verdict.findings.into_iter().find(Finding::is_obstacle) {
+        if let Some(obstacle) = verdict.findings.into_iter().find(Finding::is_blocker) {
             let message = format!(
                 "the switch is blocked, and nothing was changed: {}",
                 obstacle.in_one_line()

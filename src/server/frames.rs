@@ -11,11 +11,11 @@ use super::connection_error::ConnectionError;
 
 /// The minimum number of bytes to reserve before a read, so that one read can take several small
 /// requests.
-const LEAST_RESERVED_BYTES: usize = 4 * 1024;
+const MIN_RESERVED_BYTES: usize = 4 * 1024;
 
 /// The maximum number of bytes to reserve beyond those that have arrived, whatever the length field
 /// says.
-const RESERVED_BYTES: usize = 16 * 1024;
+const MAX_RESERVED_BYTES: usize = 16 * 1024;
 
 /// Why there is no further frame.
 #[derive(Debug, thiserror::Error)]
@@ -88,7 +88,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             };
 
             self.buffer
-                .reserve(missing.clamp(LEAST_RESERVED_BYTES, RESERVED_BYTES));
+                .reserve(missing.clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES));
             let Ok(1..) = self.read.read_buf(&mut self.buffer).await else {
                 return Err(ReadEnd::Gone);
             };
@@ -104,7 +104,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
 
         let length = checked_length(*prefix, self.max_frame_bytes)
-            .map_err(|error| ConnectionError::of_length(*prefix, error))?;
+            .map_err(|error| ConnectionError::from_length_error(*prefix, error))?;
         let missing = length
             .saturating_add(LENGTH_BYTES)
             .saturating_sub(self.buffer.len());
@@ -201,7 +201,7 @@ mod tests {
     async fn a_large_announced_length_reserves_little_memory() {
         let mut reader = FrameReader::new(&b"\0\x0f\xff\xff"[..], 1 << 20);
         assert!(reader.next().await.is_err());
-        assert!(reader.buffer.capacity() < 4 * RESERVED_BYTES);
+        assert!(reader.buffer.capacity() < 4 * MAX_RESERVED_BYTES);
         assert!(reader.begun().is_some());
     }
 }

@@ -361,8 +361,9 @@ mod tests {
             value,
         };
         let begun = || Some(StateValue::Mirror(MirrorValue::default()));
-        let states = Handle::of_reader(vec![record("deleted", begun()), record("m", begun())]);
-        states.read_on(vec![record("deleted", None)]);
+        let states =
+            Handle::from_state_records(vec![record("deleted", begun()), record("m", begun())]);
+        states.apply_state_records(vec![record("deleted", None)]);
         let configured = ["new", "deleted", "m"].map(|name| ConfiguredMirror {
             name: name.into(),
             filter: Default::default(),

@@ -29,7 +29,7 @@ use super::dispatch::{answer_api_versions, decode_body};
 
 /// The maximum number of requests in one exchange: ApiVersions, the handshake, a message or two,
 /// and room for retries.
-const MOST_REQUESTS: u32 = 10;
+const MAX_REQUESTS: u32 = 10;
 
 /// Limits how many passwords are hashed at once. Each takes a thread for a few milliseconds.
 static HASHING: Semaphore = Semaphore::const_new(2);
@@ -100,7 +100,7 @@ impl Login {
     /// response.
     pub(super) async fn step(&mut self, frame: Bytes) -> Result<LoginAction, ConnectionError> {
         self.requests = self.requests.saturating_add(1);
-        if self.requests > MOST_REQUESTS {
+        if self.requests > MAX_REQUESTS {
             return Err(ConnectionError::Login("the exchange has too many requests"));
         }
 
@@ -193,11 +193,11 @@ impl Login {
         };
 
         let name = login.username.clone();
-        let is_right =
+        let is_correct =
             tokio::task::spawn_blocking(move || credential.verify_password(&login.password))
                 .await
                 .unwrap_or(false);
-        if is_right && is_known {
+        if is_correct && is_known {
             self.accept(header, &name, Vec::new())
         } else {
             refuse(header)

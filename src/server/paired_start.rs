@@ -16,7 +16,7 @@ use super::mirror_service::MirrorService;
 impl MirrorService {
     /// The topics that the mirror selects but has not recorded, because the opposite mirror has
     /// them or an operator must choose their direction.
-    pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
+    pub(super) fn topics_left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.records().their_topics().into_keys().collect();
         for (name, planned) in pairing.plan().topics {
             if matches!(planned.act, Act::Wait(reason) if reason.awaits_direction()) {
@@ -57,7 +57,7 @@ impl MirrorService {
         }
 
         let taken = self
-            .take_by_hand(pairing, without_turn.clone(), dry_run)
+            .take_turns_manually(pairing, without_turn.clone(), dry_run)
             .await;
         let started = match taken {
             Ok(started) => Ok(BTreeSet::from_iter(started)),
@@ -87,7 +87,7 @@ impl MirrorService {
 
     /// Takes the turn of each topic that the opposite mirror is not mirroring, on an operator's
     /// command. Returns the topics that were started, or would be in a dry run.
-    async fn take_by_hand(
+    async fn take_turns_manually(
         &self,
         pairing: &Pairing,
         topics: Vec<Arc<str>>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::permit::{Grantor, Permit};
+use truemirror_domain::state_topic::permit::{Grantor, RepairPermit};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_wire::mirror_rpc::{PermitRepairsRequest, PermitRepairsResponse, TopicLogEnds};
 
@@ -65,7 +65,7 @@ impl MirrorService {
         }
 
         let notes = request.permits.iter().map(|topic| {
-            let permit = Permit {
+            let permit = RepairPermit {
                 grantor: Grantor::Operator,
                 log_ends: topic.log_ends(),
             };

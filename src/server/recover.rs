@@ -72,8 +72,8 @@ impl MirrorService {
         for name in requested {
             let acceptance = unread
                 .contains(&name)
-                .then_some(TopicRemark::AcknowledgesTask);
-            if let Some(remark) = self.task_of(&mirror, &name).or(acceptance) {
+                .then_some(TopicRemark::AcknowledgesFinding);
+            if let Some(remark) = self.pending_acknowledgement(&mirror, &name).or(acceptance) {
                 remarks.insert(Arc::clone(&name), remark);
             }
 
@@ -99,7 +99,7 @@ impl MirrorService {
 
         // For a topic without a partition to retry, the response says what the request
         // acknowledges.
-        let with_task: BTreeSet<_> = remarks.keys().cloned().collect();
+        let with_findings: BTreeSet<_> = remarks.keys().cloned().collect();
         for (key, _) in &failed {
             remarks.remove(&key.partition.topic);
         }
@@ -118,7 +118,7 @@ impl MirrorService {
             // view of the state topic than the coordinator.
             let mut to_acknowledge: Vec<Arc<str>> = outcomes.keys().cloned().collect();
             to_acknowledge.retain(|topic| {
-                request.forwarded || with_task.contains(topic) || given_up.contains(topic)
+                request.forwarded || with_findings.contains(topic) || given_up.contains(topic)
             });
             let acknowledged = self
                 .acknowledge(
@@ -155,7 +155,7 @@ impl MirrorService {
     /// What an operator still has to acknowledge for the topic: writes to the source after the
     /// stop, a rescue topic, a write fence that somebody removed, an incomplete copy, records that
     /// a stop left behind, configs that it could not restore, or records that have expired since.
-    fn task_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
+    fn pending_acknowledgement(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
         let model = self.states.model();
         let record = model.topic(mirror, topic);
         if record
@@ -167,7 +167,7 @@ impl MirrorService {
 
         let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
         let is_incomplete = is_stopped && model.never_copied(mirror, topic) > 0;
-        let has_noted_task = [
+        let has_noted_finding = [
             NoteKind::FenceRemoved,
             NoteKind::Expired,
             NoteKind::ConfigMismatches,
@@ -175,13 +175,13 @@ impl MirrorService {
         .into_iter()
         .any(|kind| model.note(&kind.of(mirror, topic)).is_some());
         let stop = model.note(&NoteKind::Stop.of(mirror, topic));
-        let falls_short = stop
+        let may_be_missing_records = stop
             .as_ref()
             .and_then(Note::stop)
-            .is_some_and(StopNote::falls_short);
+            .is_some_and(StopNote::may_be_missing_records);
 
-        (is_rescue_topic(topic) || has_noted_task || is_incomplete || falls_short)
-            .then_some(TopicRemark::AcknowledgesTask)
+        (is_rescue_topic(topic) || has_noted_finding || is_incomplete || may_be_missing_records)
+            .then_some(TopicRemark::AcknowledgesFinding)
     }
 
     /// Those of `topics` that `finish` rejects because it cannot read their end offsets.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{Refusal, TopicChange};
-use truemirror_domain::standing::{Standing, TopicObstacle};
+use truemirror_domain::standing::{Standing, TopicBlocker};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_wire::error_code::ErrorCode;
@@ -42,7 +42,7 @@ impl MirrorService {
             .configured(&mirror)
             .and_then(|_| self.states.pairing(&mirror));
         if let Some(pairing) = &pairing {
-            topics.extend(self.left_to_pair(pairing));
+            topics.extend(self.topics_left_to_pair(pairing));
         }
         topics.retain(|name| patterns.matches(name) && !model.is_finished(&mirror, name));
         topics.extend(
@@ -128,9 +128,11 @@ impl MirrorService {
     ) -> Result<Vec<MirrorTopicResult>, CallError> {
         let mirror = &request.mirror_name;
 
-        let mut left_topics = topics.clone();
-        left_topics.retain(|topic| resumed.contains(topic) || self.is_given_up(mirror, topic));
-        left_topics.extend(self.held_back_topics(mirror, &topics).await?);
+        let mut topics_of_deleted_mirror = topics.clone();
+        topics_of_deleted_mirror.retain(|topic| {
+            resumed.contains(topic) || self.is_stopped_by_other_mirror(mirror, topic)
+        });
+        topics_of_deleted_mirror.extend(self.held_back_topics(mirror, &topics).await?);
 
         let mut results = self
             .change(request, topics, is_missed, TopicChange::Start)
@@ -147,7 +149,7 @@ impl MirrorService {
 
         // An earlier stop, by this mirror or another, made these topics writable for clients. The
         // start assigns them to this mirror.
-        for topic in left_topics {
+        for topic in topics_of_deleted_mirror {
             let is_started = results
                 .iter()
                 .any(|result| result.name == topic && result.error_code.is_none());
@@ -170,8 +172,9 @@ impl MirrorService {
             .flat_map(|shown| &shown.topic_errors)
             .map(|error| Arc::clone(&error.topic));
 
-        let mut topics = model.left_topics(mirror);
-        topics.extend(refused_topics.filter(|topic| self.is_given_up(mirror, topic)));
+        let mut topics = model.topics_of_deleted_mirror(mirror);
+        topics
+            .extend(refused_topics.filter(|topic| self.is_stopped_by_other_mirror(mirror, topic)));
 
         let Some(selector) = self.selector(mirror) else {
             return Vec::new();
@@ -195,7 +198,8 @@ impl MirrorService {
         let together = |topic: &str, other: &str| filter.selects_together(topic, other);
         let mut new = topics.to_vec();
         new.retain(|topic| {
-            model.defers(mirror, topic, together) && !self.is_given_up(mirror, topic)
+            model.defers_new_topic(mirror, topic, together)
+                && !self.is_stopped_by_other_mirror(mirror, topic)
         });
 
         // A typo must not leave a state record behind.
@@ -246,10 +250,10 @@ impl MirrorService {
         }
 
         match self.states.model().topic_claims(mirror, topic).standing() {
-            Standing::Refused(TopicObstacle::CopiedBy(other) | TopicObstacle::Loop(other))
+            Standing::Refused(TopicBlocker::CopiedBy(other) | TopicBlocker::Loop(other))
             | Standing::HandedOver(other) => Err(Refusal::OtherMirror(other).into()),
             // A start is the operator's decision to take a stopped topic from its clients.
-            Standing::Refused(TopicObstacle::StoppedBy(_)) | Standing::New | Standing::Recorded => {
+            Standing::Refused(TopicBlocker::StoppedBy(_)) | Standing::New | Standing::Recorded => {
                 Ok(())
             }
         }

@@ -52,7 +52,7 @@ impl MirrorService {
         let patterns = parse_patterns(&request.patterns)?;
         self.check_mirror_exists(mirror)?;
         if !request.dry_run
-            && let Some(reason) = self.states.late_appender()
+            && let Some(reason) = self.states.old_version_blocker()
         {
             warn!(%mirror, reason, "the stop is still in progress; do not start producers yet");
         }
@@ -207,10 +207,10 @@ impl MirrorService {
             };
             let addition = listing.addition(topic, state_of);
 
-            let stands_still = model.topic(mirror, topic).is_some_and(|record| {
+            let is_not_mirroring = model.topic(mirror, topic).is_some_and(|record| {
                 record.desired != DesiredState::Stopped && !record.is_copied()
             });
-            if addition.is_some() && has_source_listed && stands_still && !request.dry_run {
+            if addition.is_some() && has_source_listed && is_not_mirroring && !request.dry_run {
                 warn!(
                     %mirror,
                     %topic,

@@ -7,7 +7,7 @@ use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_coordinator::{Pairing, TurnError};
-use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
@@ -43,13 +43,13 @@ impl MirrorService {
         // Only a process that has the mirror in its configuration can run the switch.
         let sources = self.configured(&mirror).and(self.sources.as_ref());
         let sources = sources.ok_or(Refusal::UnknownMirror)?;
-        let is_meant =
+        let is_selected =
             move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
 
         let pairing = self.states.pairing(&mirror);
         let mut already_switched = Vec::new();
         if let Some(pairing) = &pairing {
-            already_switched = Box::pin(check_turn(pairing, &is_meant)).await?;
+            already_switched = Box::pin(check_turn(pairing, &is_selected)).await?;
         }
 
         // This mirror has no record of a topic that only the opposite mirror has ever mirrored.
@@ -66,7 +66,7 @@ impl MirrorService {
 
         let selected = self
             .states
-            .begin_switch(&mirror, options.clone(), is_meant, dry_run)
+            .begin_switch(&mirror, options.clone(), is_selected, dry_run)
             .await?
             .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
         let mut result = SwitchResult {
@@ -162,11 +162,11 @@ async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
 /// the command waits until the mirror has the turn.
 async fn check_turn(
     pairing: &Pairing,
-    is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),
+    is_selected: &(impl Fn(&Arc<str>) -> bool + Sync),
 ) -> Result<Vec<Arc<str>>, CallError> {
     let not_copied = || {
         let mut topics = pairing.plan().topics;
-        topics.retain(|name, topic| is_meant(name) && topic.phase != Phase::Copying);
+        topics.retain(|name, topic| is_selected(name) && topic.phase != MirrorPhase::Copying);
         topics
     };
     if not_copied().is_empty() {

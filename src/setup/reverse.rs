@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use clap::Args;
 use toml::{Table, Value};
 use truemirror_config::{
-    Config, ConfigError, ConfigErrors, HTTP_BIND, LISTENER_BIND, tables_of_way_back, way_back,
+    Config, ConfigError, ConfigErrors, HTTP_BIND, LISTENER_BIND, reverse_mirror_name,
+    reverse_mirror_tables,
 };
 use truemirror_preflight::mirrors::{NotOneMirror, only};
 use truemirror_terminal::arguments::ConfigArgs;
@@ -122,7 +123,7 @@ pub fn reverse(args: &ReverseArgs, site: Option<&str>) -> Result<String, Reverse
 fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, ConfigErrors> {
     let forth = mirror_table(tables, name);
     let pair_name = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
-    let back = pair_name.unwrap_or_else(|| way_back(name));
+    let back = pair_name.unwrap_or_else(|| reverse_mirror_name(name));
 
     // A truncation needs a takeover at the cluster that loses the records.
     let has_takeover = tables
@@ -130,7 +131,8 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
         .is_some_and(|table| table.get("takeover").is_some());
     let suggested_policy = if has_takeover { "truncate" } else { "recreate" };
 
-    let mut tables = tables_of_way_back(name, &written(tables, &forth, &Marks::default()), site)?;
+    let mut tables =
+        reverse_mirror_tables(name, &written(tables, &forth, &Marks::default()), site)?;
     let mut mirror = mirror_table(&tables, &back);
 
     let start = forth
@@ -359,7 +361,7 @@ method = "takeover"
             ("plain", "plain-back"),
             ("-to-b", "-to-b-back"),
         ] {
-            assert_eq!(way_back(name), back);
+            assert_eq!(reverse_mirror_name(name), back);
         }
     }
 }

@@ -79,7 +79,7 @@ pub(super) fn supported_mechanism(name: &str) -> Option<Mechanism> {
 
 /// The TLS and SASL settings of our port.
 #[derive(Default)]
-pub(super) struct Admission {
+pub(super) struct BrokerAuthenticator {
     tls: Option<TlsServer>,
     login: Option<Login>,
     has_admitted: AtomicBool,
@@ -87,7 +87,7 @@ pub(super) struct Admission {
     refusal: OnceLock<String>,
 }
 
-impl Admission {
+impl BrokerAuthenticator {
     /// Reads the files that the listener of the brokers makes necessary.
     pub(super) async fn new(
         config: &config::Takeover,
@@ -312,7 +312,7 @@ mod tests {
                 mechanism: mechanism.map(Arc::from),
                 is_shared: false,
             };
-            let message = Admission::read(&table, &listener)
+            let message = BrokerAuthenticator::read(&table, &listener)
                 .err()
                 .unwrap()
                 .to_string();

@@ -25,7 +25,7 @@ use truemirror_wire::api::list_offsets::{
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
-use super::admission::Admission;
+use super::admission::BrokerAuthenticator;
 use super::error::TakeoverError;
 use super::logs::Logs;
 use super::peer::decode;
@@ -104,7 +104,7 @@ impl Port {
     /// Opens the port and serves `logs`.
     pub(super) async fn open(
         bind: SocketAddr,
-        admission: Arc<Admission>,
+        admission: Arc<BrokerAuthenticator>,
         logs: Arc<Logs>,
     ) -> Result<Self, TakeoverError> {
         let listener = Listener::bind(bind).await.map_err(|error| {
@@ -117,7 +117,7 @@ impl Port {
     }
 }
 
-async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Logs>) {
+async fn accept(mut listener: Listener, admission: Arc<BrokerAuthenticator>, logs: Arc<Logs>) {
     let connection_limit = ConnectionLimit::new(CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
@@ -147,7 +147,11 @@ async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Log
     }
 }
 
-async fn serve(stream: Box<dyn Stream>, admission: &Admission, logs: &Logs) -> io::Result<()> {
+async fn serve(
+    stream: Box<dyn Stream>,
+    admission: &BrokerAuthenticator,
+    logs: &Logs,
+) -> io::Result<()> {
     let mut peer = admission.admit(stream).await?;
     loop {
         let (header, rest) = peer.next_request().await?;

@@ -45,7 +45,7 @@ use truemirror_kafka::records::log::Log;
 use truemirror_wire::api::broker_lifecycle::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use truemirror_wire::error_code::ErrorCode;
 
-use self::admission::Admission;
+use self::admission::BrokerAuthenticator;
 use self::broker::{Broker, BrokerState, Registration};
 use self::cluster_info::ClusterInfo;
 use self::controllers::Controllers;
@@ -59,7 +59,7 @@ use self::strays::{Leftovers, Strays};
 use self::taken_partition::TakenPartition;
 
 /// The number of partitions that are truncated at the same time. The first partition is led alone.
-const TOGETHER: usize = 8;
+const TRUNCATED_AT_ONCE: usize = 8;
 
 /// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it
 /// forwards a request to the next.
@@ -98,7 +98,7 @@ struct CheckedLoad {
 
 /// The purpose of one registration.
 enum RegistrationWork<'a> {
-    Cuts {
+    Truncations {
         cuts: &'a [Cut],
         tierings: &'a BTreeMap<Arc<str>, Tiering>,
         permission: Permission<'a>,
@@ -110,7 +110,9 @@ enum RegistrationWork<'a> {
 impl RegistrationWork<'_> {
     fn partitions(&self) -> Vec<TopicPartition> {
         match self {
-            Self::Cuts { cuts, .. } => cuts.iter().map(|cut| cut.partition.clone()).collect(),
+            Self::Truncations { cuts, .. } => {
+                cuts.iter().map(|cut| cut.partition.clone()).collect()
+            }
             Self::Loads(loads) => loads
                 .iter()
                 .map(|checked| checked.load.partition.clone())
@@ -210,7 +212,7 @@ impl Takeover {
     pub async fn check(&self) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
-        Admission::new(&self.config, &cluster_info.listener).await?;
+        BrokerAuthenticator::new(&self.config, &cluster_info.listener).await?;
 
         // Empty requests need the same permissions.
         self.replicas().first_pending(&[]).await?;
@@ -355,7 +357,7 @@ impl Takeover {
         }
         let tierings = self.check_uploads(cuts).await?;
 
-        let work = RegistrationWork::Cuts {
+        let work = RegistrationWork::Truncations {
             cuts,
             tierings: &tierings,
             permission,
@@ -375,7 +377,8 @@ impl Takeover {
     ) -> Result<Outcomes, TakeoverError> {
         let (statuses, heartbeats) = watch::channel(None);
         let logs = Arc::new(Logs::new(heartbeats));
-        let admission = Arc::new(Admission::new(&self.config, &cluster_info.listener).await?);
+        let admission =
+            Arc::new(BrokerAuthenticator::new(&self.config, &cluster_info.listener).await?);
         let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
 
         let registration = Registration {
@@ -425,12 +428,12 @@ impl Takeover {
         let given_back = Box::pin(self.give_back(abandoned)).await;
 
         match work {
-            RegistrationWork::Cuts {
+            RegistrationWork::Truncations {
                 cuts,
                 tierings,
                 permission,
             } => {
-                let cut = Box::pin(self.cut_all(cuts, tierings, permission, lead)).await;
+                let cut = Box::pin(self.truncate_all(cuts, tierings, permission, lead)).await;
                 cut.map(|()| Vec::new())
             }
             RegistrationWork::Loads(loads) => {
@@ -510,7 +513,7 @@ impl Takeover {
         Ok(())
     }
 
-    async fn cut_all(
+    async fn truncate_all(
         &self,
         cuts: &[Cut],
         tierings: &BTreeMap<Arc<str>, Tiering>,
@@ -518,14 +521,20 @@ impl Takeover {
         lead: Leadership<'_>,
     ) -> Result<(), TakeoverError> {
         let (first, rest) = cuts.split_at(cuts.len().min(1));
-        let groups: Vec<&[Cut]> = first.chunks(1).chain(rest.chunks(TOGETHER)).collect();
+        let groups: Vec<&[Cut]> = first
+            .chunks(1)
+            .chain(rest.chunks(TRUNCATED_AT_ONCE))
+            .collect();
 
         for (number, together) in (1..).zip(&groups) {
             let is_last = number == groups.len();
             let mut taken = Vec::with_capacity(together.len());
             for cut in *together {
                 let tiering = tierings.get(&cut.partition.topic).copied();
-                taken.push(self.check_cut(cut, tiering.unwrap_or(Tiering::Off)).await?);
+                taken.push(
+                    self.check_truncation(cut, tiering.unwrap_or(Tiering::Off))
+                        .await?,
+                );
             }
 
             permission().await?;
@@ -544,7 +553,7 @@ impl Takeover {
     }
 
     /// Checks the log once more. Nobody may have written to it since it was compared.
-    async fn check_cut(
+    async fn check_truncation(
         &self,
         cut: &Cut,
         tiering: Tiering,

@@ -42,7 +42,7 @@ pub enum Content {
 }
 
 /// Says whether this process may still write to the partition. Must not block.
-pub(super) type Permit = Arc<dyn Fn() -> bool + Send + Sync>;
+pub(super) type WriteAllowed = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// One partition of a takeover.
 pub struct Load {
@@ -53,7 +53,7 @@ pub struct Load {
     pub end: i64,
     pub content: Content,
     /// Is checked before the election, and before each jump or chunk.
-    pub permit: Permit,
+    pub permit: WriteAllowed,
     /// Receives the current high watermark.
     pub reached: Arc<AtomicI64>,
 }

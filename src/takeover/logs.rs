@@ -22,7 +22,7 @@ use truemirror_wire::api::fetch::{EpochEndOffset, FetchRequest, PartitionData};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::broker::{Heartbeats, is_alive};
-use super::load::{Chunk, Content, Load, Permit};
+use super::load::{Chunk, Content, Load, WriteAllowed};
 
 /// The longest time that a response is delayed (`replica.fetch.wait.max.ms`).
 const LONG_POLL: Duration = Duration::from_millis(500);
@@ -43,7 +43,7 @@ enum Log {
 struct Loaded {
     partition: TopicPartition,
     log: ServedLog<Bytes>,
-    permit: Permit,
+    permit: WriteAllowed,
     reached: Arc<AtomicI64>,
 }
 
@@ -59,7 +59,7 @@ impl Loaded {
 }
 
 /// One partition of a Fetch request, with the response prepared for it so far.
-struct Asked {
+struct FetchedPartition {
     key: LogKey,
     requested: FollowerRequest,
     data: PartitionData,
@@ -87,13 +87,13 @@ fn accepted(partition_index: i32, high_watermark: i64, records: Bytes) -> Partit
     }
 }
 
-impl Asked {
+impl FetchedPartition {
     fn refuse(&mut self) {
         self.data = refused(self.key.partition, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
     /// Prepares the response for a truncated log. Returns true if it must be sent without waiting.
-    fn answer_cut(&mut self, follower: BrokerId, log: &mut CutLog) -> bool {
+    fn respond_truncated(&mut self, follower: BrokerId, log: &mut CutLog) -> bool {
         // The log treats each call as a new request, so do not ask it again during the same long
         // poll.
         if self.data.error_code.is_none() {
@@ -117,14 +117,14 @@ impl Asked {
 
     /// Prepares the response for a load. Returns true if it must be sent without waiting. `room` is
     /// the number of bytes left in the response, and is reduced by the size of a chunk.
-    fn answer_served(
+    fn respond_loaded(
         &mut self,
         follower: BrokerId,
         log: &mut ServedLog<Bytes>,
         room: &mut usize,
     ) -> bool {
         let response = log.answer(follower, self.requested, *room > 0);
-        let is_news = !matches!(response, Served::NotLeader | Served::NothingNew);
+        let is_urgent = !matches!(response, Served::NotLeader | Served::NothingNew);
         let index = self.key.partition;
         let high_watermark = log.high_watermark();
 
@@ -139,7 +139,7 @@ impl Asked {
                 self.data = accepted(index, high_watermark, Bytes::new());
             }
         }
-        is_news
+        is_urgent
     }
 }
 
@@ -313,7 +313,7 @@ impl Logs {
 
         let mut asked = Vec::new();
         for topic in &request.topics {
-            asked.extend(topic.partitions.iter().map(|partition| Asked {
+            asked.extend(topic.partitions.iter().map(|partition| FetchedPartition {
                 key: LogKey {
                     topic_id: topic.topic_id,
                     partition: partition.partition,
@@ -350,7 +350,7 @@ impl Logs {
 
     /// Records a follower's fetch offsets for the loads. That can allow a load to start, advance a
     /// high watermark, or free the memory of a chunk.
-    fn note(&self, follower: BrokerId, partitions: &[Asked]) {
+    fn note(&self, follower: BrokerId, partitions: &[FetchedPartition]) {
         let mut logs = self.logs();
         for asked in partitions {
             if let Some(Log::Loaded(loaded)) = logs.get_mut(&asked.key) {
@@ -364,10 +364,15 @@ impl Logs {
     }
 
     /// Updates the prepared responses. Returns true if one of them must be sent without waiting.
-    fn answer(&self, follower: BrokerId, partitions: &mut [Asked], mut room: usize) -> bool {
+    fn answer(
+        &self,
+        follower: BrokerId,
+        partitions: &mut [FetchedPartition],
+        mut room: usize,
+    ) -> bool {
         let is_alive = is_alive(&self.heartbeats);
         let mut logs = self.logs();
-        let mut has_news = false;
+        let mut must_respond_now = false;
         for asked in partitions {
             let log = if is_alive {
                 logs.get_mut(&asked.key)
@@ -375,13 +380,14 @@ impl Logs {
                 None
             };
             match log {
-                Some(Log::Cut(log)) => has_news |= asked.answer_cut(follower, log),
+                Some(Log::Cut(log)) => must_respond_now |= asked.respond_truncated(follower, log),
                 Some(Log::Loaded(loaded)) => {
-                    has_news |= asked.answer_served(follower, loaded.permitted(), &mut room);
+                    must_respond_now |=
+                        asked.respond_loaded(follower, loaded.permitted(), &mut room);
                 }
                 None => asked.refuse(),
             }
         }
-        has_news
+        must_respond_now
     }
 }

@@ -26,7 +26,7 @@ const REPEAT_AFTER: Duration = Duration::from_millis(500);
 const METADATA_LAG: Duration = Duration::from_secs(2);
 
 /// The timeout for truncating a log. It usually takes half a second.
-const CUT_LIMIT: Duration = Duration::from_secs(10);
+const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this time a load begins no further jump or chunk.
 const SERVE_LIMIT: Duration = Duration::from_secs(15);
@@ -50,7 +50,7 @@ pub(super) struct TakenPartition {
 /// The reason to take a partition over.
 #[derive(Clone, Debug)]
 pub(super) enum Task {
-    Cut(PlannedCut),
+    Cut(PlannedTruncation),
     /// The log gets a load, which [`Logs`] has.
     Load {
         /// The epoch of the real leader.
@@ -64,7 +64,7 @@ pub(super) enum Task {
 
 /// The truncation of one log.
 #[derive(Clone, Debug)]
-pub(super) struct PlannedCut {
+pub(super) struct PlannedTruncation {
     /// The log that the followers shall have.
     pub(super) log: CutLog,
     /// The epoch of the real leader.
@@ -94,7 +94,7 @@ impl TakenPartition {
         followed: LeaderEpoch,
         tiering: Tiering,
     ) -> Self {
-        let planned = PlannedCut {
+        let planned = PlannedTruncation {
             log: CutLog::new(cut.from, last_epoch, followed),
             followed,
             cut: cut.clone(),
@@ -178,11 +178,11 @@ impl TakenPartition {
         if self.is_load() {
             self.load_outcome(logs, listed, elapsed)
         } else {
-            self.cut_outcome(us, logs, listed, elapsed)
+            self.truncation_outcome(us, logs, listed, elapsed)
         }
     }
 
-    fn cut_outcome(
+    fn truncation_outcome(
         &self,
         us: BrokerId,
         logs: &Logs,
@@ -197,9 +197,9 @@ impl TakenPartition {
             return Some(Ok(()));
         }
 
-        (elapsed > CUT_LIMIT).then(|| {
+        (elapsed > TRUNCATION_TIMEOUT).then(|| {
             Err(TakeoverError::Passing(format!(
-                "the brokers did not truncate their logs within {CUT_LIMIT:?}"
+                "the brokers did not truncate their logs within {TRUNCATION_TIMEOUT:?}"
             )))
         })
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_domain::takeover::{Tiering, Uncuttable, Uploads};
+use truemirror_domain::takeover::{Tiering, TruncationBlocker, Uploads};
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_kafka::admin::{describe_configs, effective};
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -80,7 +80,7 @@ pub(super) async fn check_replica(
     let Cut {
         partition, from, ..
     } = cut;
-    let refused = |cause: Uncuttable| {
+    let refused = |cause: TruncationBlocker| {
         TakeoverError::Refused(format!(
             "{partition} has tiered storage and cannot be truncated at offset {from}: {cause}; set \
              on_divergence = \"recreate\", then run truemirror recover"
@@ -88,7 +88,7 @@ pub(super) async fn check_replica(
     };
     match tiering {
         Tiering::Off => return Ok(()),
-        Tiering::Proprietary => return Err(refused(Uncuttable::Unknown)),
+        Tiering::Proprietary => return Err(refused(TruncationBlocker::Unknown)),
         Tiering::Uploading | Tiering::ReadOnly => {}
     }
 
@@ -110,7 +110,7 @@ pub(super) async fn check_replica(
         };
         let response = connection.call(&request, timeout).await;
         let response = response.map_err(|error| match error {
-            RequestError::UnsupportedVersion(_) => refused(Uncuttable::Unknown),
+            RequestError::UnsupportedVersion(_) => refused(TruncationBlocker::Unknown),
             error => TakeoverError::retriable(&context, &error),
         })?;
 
@@ -131,5 +131,5 @@ pub(super) async fn check_replica(
         log_start: offset(EARLIEST).await?,
         last_uploaded: offset(LATEST_TIERED).await?,
     };
-    uploads.allow_cut(*from, tiering).map_err(refused)
+    uploads.check_truncation(*from, tiering).map_err(refused)
 }

@@ -72,7 +72,7 @@ impl Selection {
     }
 
     /// Like [`Self::of`], but without a list all topics are selected.
-    pub fn of_or_all(lists: &[String]) -> Self {
+    pub fn from_lists_or_all(lists: &[String]) -> Self {
         let selection = Self::of(lists);
         if lists.is_empty() {
             selection.with_all_topics()
@@ -136,7 +136,7 @@ mod tests {
             assert_eq!(selection.contains(name), wanted, "{name}");
         }
         assert_eq!(selection.quoted_patterns(), "\"x-.*\"");
-        assert!(Selection::of_or_all(&[]).contains("anything"));
+        assert!(Selection::from_lists_or_all(&[]).contains("anything"));
         for bad in ["", "a,", "(", "a)|(b"] {
             assert!(topic_list(bad).is_err(), "{bad}");
         }

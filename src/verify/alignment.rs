@@ -26,7 +26,7 @@ use truemirror_wire::empties::is_empty;
 
 use self::AlignError::Unreadable;
 use super::bounds::Bounds;
-use super::comparison::{Comparison, Mismatch, Rules};
+use super::comparison::{DivergingRecords, LogComparison, Rules};
 use super::read_ends;
 use super::sides::Sides;
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
@@ -110,7 +110,7 @@ enum ClientRecords {
 
 /// Why two logs are not known to agree.
 enum AlignError {
-    Records(Box<Mismatch>),
+    Records(Box<DivergingRecords>),
     Differs(AlignFailure),
     InUse {
         offset: i64,
@@ -184,7 +184,7 @@ impl Request {
             return Ok(equal_logs);
         }
 
-        if !self.is_stopping && !self.may_wait_behind_stop().await? {
+        if !self.is_stopping && !self.may_wait_after_stop().await? {
             return Err(AlignError::Differs(AlignFailure::AheadByStop {
                 source_end,
             }));
@@ -240,7 +240,7 @@ impl Request {
     /// True if the mirror may continue until the source receives a record at the offset of the
     /// stop's control record. It may not if clients have written to another partition since the
     /// stop: the topic is theirs, and must keep its configs.
-    async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
+    async fn may_wait_after_stop(&self) -> Result<bool, AlignError> {
         if self.stopped_ends.is_none() {
             return Ok(false);
         }
@@ -390,7 +390,7 @@ impl Request {
 
     /// Where the topic is or was compacted, each side may lack records that the other still has.
     /// The configs cost a request, so they are read only after such a difference.
-    async fn compare_allowing_compaction(&self, from: i64) -> Result<Comparison, AlignError> {
+    async fn compare_allowing_compaction(&self, from: i64) -> Result<LogComparison, AlignError> {
         let strict = self.compare_from(from, 0).await;
         let mismatch_offset = match &strict {
             Err(AlignError::Records(mismatch)) if mismatch.is_one_sided() => mismatch.offset,
@@ -511,7 +511,7 @@ impl Request {
         &self,
         from: i64,
         compacted_below: i64,
-    ) -> Result<Comparison, AlignError> {
+    ) -> Result<LogComparison, AlignError> {
         // A running turn that is not adopted has recorded a difference. The keys must show that
         // compaction explains missing records.
         if from < compacted_below && self.common.running().is_some() && !self.is_adopted() {
@@ -564,7 +564,7 @@ impl Request {
         &self,
         floor: i64,
         compacted_below: i64,
-    ) -> Result<Option<Comparison>, AlignError> {
+    ) -> Result<Option<LogComparison>, AlignError> {
         let end = self.destination_log_end_offset;
         // A stop looks for the transactions that it has left out, so it reads as far back as it
         // can.
@@ -606,7 +606,7 @@ impl Request {
 
         // That does not hold for a new turn: another mirror can have replaced the end of the
         // source's log since the stop.
-        let mut is_doubtful = !self.is_adopted() && compared.keys.lacks(Side::Destination);
+        let mut is_suspect = !self.is_adopted() && compared.keys.lacks(Side::Destination);
 
         // A filler can stand for a record that an earlier leader of the source had cleaned. The
         // source then has a later record of its key. Otherwise the source's log was replaced. A
@@ -617,14 +617,18 @@ impl Request {
             && compared.keys.lacks(Side::Destination)
         {
             Box::pin(self.look_ahead(Side::Destination, &mut compared.keys)).await?;
-            is_doubtful = compared.keys.lacks(Side::Destination);
+            is_suspect = compared.keys.lacks(Side::Destination);
         }
-        Ok((!is_doubtful).then_some(compared))
+        Ok((!is_suspect).then_some(compared))
     }
 
     /// Compares all records. Batches of other producers can be adopted if they have the source's
     /// records.
-    async fn compare_all(&self, from: i64, compacted_below: i64) -> Result<Comparison, AlignError> {
+    async fn compare_all(
+        &self,
+        from: i64,
+        compacted_below: i64,
+    ) -> Result<LogComparison, AlignError> {
         let end = self.destination_log_end_offset;
 
         // If the destination has lost copied records, its cleaner can have removed older records of
@@ -639,7 +643,7 @@ impl Request {
         let mut compared = self
             .compare_logs(self.zip(from, 0), compacted_below)
             .await?;
-        fail_on(self.lacking_for_good(&mut compared).await?)?;
+        fail_on(self.find_unexplained_missing_record(&mut compared).await?)?;
         Ok(compared)
     }
 
@@ -666,9 +670,9 @@ impl Request {
         &self,
         mut logs: ZipReader,
         compacted_below: i64,
-    ) -> Result<Comparison, AlignError> {
+    ) -> Result<LogComparison, AlignError> {
         let mut ownership = self.ownership();
-        let mut compared = Comparison::new(Rules {
+        let mut compared = LogComparison::new(Rules {
             common: self.common,
             compacted_below,
             common_end: self.common.below,
@@ -696,9 +700,9 @@ impl Request {
 
     /// Finds a record that one side of a compacted topic lacks, although that side has no later
     /// record of the same key.
-    async fn lacking_for_good(
+    async fn find_unexplained_missing_record(
         &self,
-        compared: &mut Comparison,
+        compared: &mut LogComparison,
     ) -> Result<Option<AlignFailure>, AlignError> {
         let comparer = &mut compared.keys;
         if comparer.lacks(Side::Source) {

@@ -18,7 +18,7 @@ use crate::comparer::Comparer;
 
 /// The part of a compacted log that is to stay.
 #[derive(Debug)]
-pub(super) struct Beginning<'a> {
+pub(super) struct KeptRange<'a> {
     pub(super) sides: &'a Sides,
     pub(super) replicas: &'a [BrokerId],
     pub(super) range: Range<i64>,
@@ -29,7 +29,7 @@ pub(super) struct Beginning<'a> {
     pub(super) guarantees: BySide<Guarantees>,
 }
 
-impl Beginning<'_> {
+impl KeptRange<'_> {
     /// `None` if the range can stay. Otherwise the offset from which the destination may have
     /// records that the source lacks permanently.
     pub(super) async fn first_damaged_offset(&self) -> Result<Option<i64>, Unread> {

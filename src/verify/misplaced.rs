@@ -7,7 +7,7 @@
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::append::unconfirmed::{
-    MAX_OFFSETS, TailBatch, TailFinding, UnconfirmedOffsets, judge_tail,
+    MAX_OFFSETS, TailBatch, TailFinding, UnconfirmedOffsets, check_tail,
 };
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
@@ -19,7 +19,7 @@ use truemirror_kafka::records::reader::ReadError;
 use truemirror_wire::records::Record;
 
 #[derive(Debug, thiserror::Error)]
-pub enum UnreadTail {
+pub enum TailReadError {
     #[error(transparent)]
     Ends(#[from] EndsError),
     #[error(transparent)]
@@ -34,7 +34,7 @@ pub async fn read_unconfirmed(
 ) -> Result<Option<UnconfirmedOffsets>, ReadError> {
     let mut batches: Vec<TailBatch> = Vec::new();
     loop {
-        let if_removed = match judge_tail(&batches) {
+        let if_removed = match check_tail(&batches) {
             TailFinding::Confirmed => return Ok(None),
             TailFinding::Unconfirmed(offsets) => return Ok(Some(offsets)),
             TailFinding::NeedsEarlierBatch(offsets) => offsets,
@@ -65,7 +65,7 @@ pub async fn is_misplaced(
     source: &Log,
     copy: &Log,
     offsets: UnconfirmedOffsets,
-) -> Result<bool, UnreadTail> {
+) -> Result<bool, TailReadError> {
     let Some(original) = next_record(source, offsets.first_offset).await? else {
         return Ok(false);
     };
@@ -80,7 +80,7 @@ pub async fn is_misplaced(
 }
 
 /// The first record that consumers see from `offset` on, within the reach of an overlap.
-async fn next_record(log: &Log, offset: i64) -> Result<Option<Record>, UnreadTail> {
+async fn next_record(log: &Log, offset: i64) -> Result<Option<Record>, TailReadError> {
     let kinds = [OffsetKind::LogStart, OffsetKind::LastStable];
     let ends = LogEnds::new(
         &log.cluster,

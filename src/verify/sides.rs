@@ -73,7 +73,7 @@ impl BothTopics<'_> {
             let mut log = Log::new(cluster, partition, id).with_timeout(options.request_timeout);
             log.options.fetch_bytes = options.fetch_bytes;
             log.options.max_batch_bytes = options.max_batch_bytes;
-            log.with_patience(options.patience)
+            log.with_retry_timeout(options.patience)
         };
         Sides {
             source: log(self.source, self.source_id),

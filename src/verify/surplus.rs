@@ -15,8 +15,8 @@ use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted, 
 use truemirror_kafka::records::reader::{ReadError, TransientError};
 use truemirror_kafka::records::tail::proof_start;
 
-use super::cleaned::Beginning;
-use super::comparison::{Comparison, Rules};
+use super::cleaned::KeptRange;
+use super::comparison::{LogComparison, Rules};
 use super::guarantees::Guarantees;
 use super::sides::{SideError, Sides, Unread};
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
@@ -155,7 +155,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     // The records that stay must keep their transaction markers, or those transactions would stay
     // open forever.
     let mut from = outcome
-        .cut
+        .truncate_at
         .unwrap_or(overlap_end)
         .min(destination.last_stable);
     if !outcome.is_proved
@@ -165,10 +165,10 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     }
 
     let whole_log = &(destination.log_start..destination.high_watermark);
-    let cut = transactions_start(sides, whole_log, from).await?;
+    let truncate_at = transactions_start(sides, whole_log, from).await?;
     let mut surplus = Surplus {
         own_from: from,
-        ..count_from(sides, whole_log, cut).await?
+        ..count_from(sides, whole_log, truncate_at).await?
     };
 
     // Logs that differ before their first equal record may also have differed at the offsets that
@@ -194,7 +194,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     if let Some(guarantees) = cleaning.guarantees
         && overlap_start < surplus.from
     {
-        let beginning = Beginning {
+        let beginning = KeptRange {
             guarantees,
             sides,
             replicas: &read_replicas(sides).await?,
@@ -242,7 +242,7 @@ async fn compare_overlap(
     overlap: Range<i64>,
     isolation: IsolationLevel,
     mut rules: Rules,
-) -> Result<Comparison, Unread> {
+) -> Result<LogComparison, Unread> {
     let below = rules.common_end;
     let common = CommonRecords {
         below,
@@ -264,7 +264,9 @@ async fn compare_overlap(
     let compared = compare(sides, start..overlap.end, isolation, rules).await?;
 
     let outcome = compared.outcome();
-    let differs_in_common_part = outcome.cut.is_some_and(|cut| cut < below);
+    let differs_in_common_part = outcome
+        .truncate_at
+        .is_some_and(|truncate_at| truncate_at < below);
     let lacks_proof = !outcome.is_proved && start >= rules.compacted_below && start > overlap.start;
     if !differs_in_common_part && !lacks_proof {
         return Ok(compared);
@@ -362,11 +364,11 @@ async fn compare(
     range: Range<i64>,
     isolation: IsolationLevel,
     rules: Rules,
-) -> Result<Comparison, Unread> {
+) -> Result<LogComparison, Unread> {
     let copy = sides.destination.read(range.clone(), isolation).sparing();
     let mut logs = ZipReader::new(sides.source.read(range, ReadCommitted).sparing(), [copy]);
 
-    let mut compared = Comparison::new(rules);
+    let mut compared = LogComparison::new(rules);
     while !compared.is_over()
         && let Some(step) = logs.next().await?
     {

@@ -2,7 +2,7 @@
 //! compared records. Even with equal records, the placeholders that keep offsets identical can
 //! change the result, which affects consumer groups that are reset by time.
 
-use truemirror_kafka::offsets::times::{Timed, look_up};
+use truemirror_kafka::offsets::times::{OffsetAndTimestamp, look_up};
 use truemirror_wire::records::Record;
 
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
@@ -16,7 +16,7 @@ const PROBES: i64 = 4;
 pub(super) struct Probes {
     part_offsets: i64,
     part_end: i64,
-    records: Vec<Timed>,
+    records: Vec<OffsetAndTimestamp>,
 }
 
 impl Probes {
@@ -42,7 +42,7 @@ impl Probes {
         } else {
             self.part_end = offset.saturating_add(self.part_offsets);
         }
-        self.records.push(Timed { offset, timestamp });
+        self.records.push(OffsetAndTimestamp { offset, timestamp });
     }
 
     /// Adds the result of the look-ups to the report of an equal partition.
@@ -51,7 +51,7 @@ impl Probes {
         let timeout = sides.options.request_timeout;
 
         let mut note = None;
-        for &Timed { offset, timestamp } in &self.records {
+        for &OffsetAndTimestamp { offset, timestamp } in &self.records {
             // The source comes second: its retention can remove the record meanwhile, and the copy
             // follows.
             let copy = look_up(&sides.destination.cluster, partition, timestamp, timeout).await;

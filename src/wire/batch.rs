@@ -164,7 +164,7 @@ impl Batches {
         self.cut_off
     }
 
-    fn stop_at_cut(&mut self, wanted_bytes: Option<usize>) {
+    fn stop_at_truncated_batch(&mut self, wanted_bytes: Option<usize>) {
         self.cut_off = Some(CutOff {
             available_bytes: self.rest.len(),
             wanted_bytes,
@@ -177,13 +177,13 @@ impl Batches {
     fn complete_size(&mut self) -> Result<Option<usize>, BatchErrorKind> {
         let mut front: &[u8] = &self.rest;
         let (Ok(_base_offset), Ok(length)) = (front.try_get_i64(), front.try_get_i32()) else {
-            self.stop_at_cut(None);
+            self.stop_at_truncated_batch(None);
             return Ok(None);
         };
 
-        let bytes_behind_length =
+        let bytes_after_length =
             usize::try_from(length).map_err(|_| BatchErrorKind::Length { length })?;
-        if bytes_behind_length < SMALLEST_LEGACY_LENGTH {
+        if bytes_after_length < SMALLEST_LEGACY_LENGTH {
             return Err(BatchErrorKind::Length { length });
         }
 
@@ -194,12 +194,12 @@ impl Batches {
                 0 | 1 => return Err(BatchErrorKind::LegacyFormat { magic }),
                 _ => return Err(BatchErrorKind::UnknownFormat { magic }),
             }
-            if bytes_behind_length < HEADER_BYTES - LENGTH_PREFIX_BYTES {
+            if bytes_after_length < HEADER_BYTES - LENGTH_PREFIX_BYTES {
                 return Err(BatchErrorKind::Length { length });
             }
         }
 
-        let size_bytes = bytes_behind_length.saturating_add(LENGTH_PREFIX_BYTES);
+        let size_bytes = bytes_after_length.saturating_add(LENGTH_PREFIX_BYTES);
         if size_bytes > self.limit_bytes {
             return Err(BatchErrorKind::TooLarge {
                 size_bytes,
@@ -207,7 +207,7 @@ impl Batches {
             });
         }
         if self.rest.len() < size_bytes {
-            self.stop_at_cut(Some(size_bytes));
+            self.stop_at_truncated_batch(Some(size_bytes));
             return Ok(None);
         }
 
@@ -395,11 +395,11 @@ fn covered_fields(header: &BatchHeader) -> BytesMut {
 }
 
 fn assemble(header: &BatchHeader, covered: &[u8], crc: u32, payload_bytes: usize) -> Bytes {
-    let bytes_behind_length = payload_bytes.saturating_add(HEADER_BYTES - LENGTH_PREFIX_BYTES);
+    let bytes_after_length = payload_bytes.saturating_add(HEADER_BYTES - LENGTH_PREFIX_BYTES);
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES);
     bytes.put_i64(header.base_offset);
     // A payload that was read from a batch always fits, and `encode_batch` rejects a larger one.
-    bytes.put_i32(i32::try_from(bytes_behind_length).unwrap_or(i32::MAX));
+    bytes.put_i32(i32::try_from(bytes_after_length).unwrap_or(i32::MAX));
     bytes.put_i32(header.partition_leader_epoch.0);
     bytes.put_i8(MAGIC);
     bytes.put_u32(crc);

@@ -136,11 +136,11 @@ enum LengthFormat {
 }
 
 impl LengthFormat {
-    fn of_string(compact: bool) -> Self {
+    fn for_string(compact: bool) -> Self {
         if compact { Self::Compact } else { Self::Int16 }
     }
 
-    fn of_bytes_or_array(compact: bool) -> Self {
+    fn for_bytes_or_array(compact: bool) -> Self {
         if compact { Self::Compact } else { Self::Int32 }
     }
 }
@@ -308,7 +308,7 @@ impl Reader {
 
     /// (COMPACT_)NULLABLE_STRING.
     pub fn nullable_string(&mut self, compact: bool) -> Result<Option<Arc<str>>, DecodeError> {
-        let Some(length) = self.length(LengthFormat::of_string(compact))? else {
+        let Some(length) = self.length(LengthFormat::for_string(compact))? else {
             return Ok(None);
         };
 
@@ -334,7 +334,7 @@ impl Reader {
 
     /// (COMPACT_)NULLABLE_BYTES and (COMPACT_)RECORDS, as a slice of the message.
     pub fn nullable_bytes(&mut self, compact: bool) -> Result<Option<Bytes>, DecodeError> {
-        match self.length(LengthFormat::of_bytes_or_array(compact))? {
+        match self.length(LengthFormat::for_bytes_or_array(compact))? {
             None => Ok(None),
             Some(length) => self.take(length).map(Some),
         }
@@ -355,7 +355,7 @@ impl Reader {
     ) -> Result<Option<Vec<T>>, DecodeError> {
         let at = self.position();
         let field = self.field;
-        let Some(count) = self.length(LengthFormat::of_bytes_or_array(compact))? else {
+        let Some(count) = self.length(LengthFormat::for_bytes_or_array(compact))? else {
             return Ok(None);
         };
 
@@ -563,7 +563,7 @@ impl Writer {
     pub fn put_nullable_string(&mut self, compact: bool, value: Option<&str>) {
         self.put_length(
             value.map(str::len),
-            LengthFormat::of_string(compact),
+            LengthFormat::for_string(compact),
             "string",
         );
         self.tail.put_slice(value.unwrap_or_default().as_bytes());
@@ -575,7 +575,7 @@ impl Writer {
         let length = slices.map(|slices| slices.iter().map(Bytes::len).sum());
         self.put_length(
             length,
-            LengthFormat::of_bytes_or_array(compact),
+            LengthFormat::for_bytes_or_array(compact),
             "bytes field",
         );
         for slice in slices.unwrap_or_default() {
@@ -590,16 +590,16 @@ impl Writer {
             return;
         }
 
-        let in_front = self.tail.split();
+        let preceding = self.tail.split();
         self.finished_bytes = self
             .finished_bytes
-            .saturating_add(in_front.len())
+            .saturating_add(preceding.len())
             .saturating_add(slice.len());
 
         if self.head.is_none() {
-            self.head = Some(in_front);
-        } else if !in_front.is_empty() {
-            self.middle.push(in_front.freeze());
+            self.head = Some(preceding);
+        } else if !preceding.is_empty() {
+            self.middle.push(preceding.freeze());
         }
         self.middle.push(slice.clone());
     }
@@ -612,7 +612,7 @@ impl Writer {
         mut element: impl FnMut(&mut Self, &T),
     ) {
         let count = elements.map(<[T]>::len);
-        self.put_length(count, LengthFormat::of_bytes_or_array(compact), "array");
+        self.put_length(count, LengthFormat::for_bytes_or_array(compact), "array");
         for value in elements.unwrap_or_default() {
             element(self, value);
         }

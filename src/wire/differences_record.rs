@@ -14,7 +14,7 @@ use crate::schema::wire_struct;
 /// The kinds by their stored numbers.
 const KINDS: [(i8, DifferenceKind); 22] = [
     (0, DifferenceKind::NoLeader),
-    (1, DifferenceKind::LeaderSilent),
+    (1, DifferenceKind::LeaderUnresponsive),
     (2, DifferenceKind::Unreplicated),
     (3, DifferenceKind::LogStartsLate),
     (4, DifferenceKind::LogBehind),

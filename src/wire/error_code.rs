@@ -55,7 +55,7 @@ impl ErrorCode {
     /// True if the error is about one config or its value, so that the broker may accept the
     /// others.
     #[doc(hidden)]
-    pub fn blames_a_config(self) -> bool {
+    pub fn is_config_error(self) -> bool {
         matches!(
             self,
             Self::INVALID_CONFIG | Self::POLICY_VIOLATION | Self::INVALID_REQUEST
@@ -65,7 +65,7 @@ impl ErrorCode {
     /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves,
     /// or still loads its state.
     #[doc(hidden)]
-    pub fn is_of_coordinator(self) -> bool {
+    pub fn is_coordinator_error(self) -> bool {
         matches!(
             self,
             Self::NOT_COORDINATOR

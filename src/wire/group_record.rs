@@ -140,7 +140,7 @@ pub(super) fn take_value(
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::state_topic::group_records::commits_key;
+    use truemirror_domain::state_topic::group_records::group_offsets_key;
     use truemirror_domain::state_topic::values::{StateKey, StateRecord, StateValue};
 
     use super::*;
@@ -152,7 +152,7 @@ mod tests {
         let ends = OffsetsByPartition::from([(2, 5)]);
         let own = OwnCommits::inherited([(2, 7)], &ends);
         let offset = |offset| [0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, offset, 0];
-        let commits = [
+        let consumer_offsets = [
             &[0, 0, 3][..],
             &offset(5),
             &offset(7),
@@ -162,10 +162,10 @@ mod tests {
         ];
         let cases = [
             (
-                commits_key(&topic, &group),
+                group_offsets_key(&topic, &group),
                 GroupValue::Commits(own),
                 &b"\0\x09\0\x01m\0\x01t\0\x01g"[..],
-                commits.concat(),
+                consumer_offsets.concat(),
             ),
             (
                 GroupKey::Inherited { topic },

@@ -33,7 +33,7 @@ use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
-use truemirror_domain::state_topic::permit::{Grantor, Permit};
+use truemirror_domain::state_topic::permit::{Grantor, RepairPermit};
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::size_limit::RaisedLimit;
@@ -58,13 +58,13 @@ use crate::unmirrored_record::{
 /// The stored value of a note, by partition.
 type Numbers = BTreeMap<i32, i64>;
 
-const FIRST_ID_PLACE: i32 = -1;
-const SECOND_ID_PLACE: i32 = -2;
-const GRANTOR_PLACE: i32 = -2;
-const ORIGINAL_LIMIT_PLACE: i32 = -2;
-const RAISED_LIMIT_PLACE: i32 = -3;
+const FIRST_ID_SLOT: i32 = -1;
+const SECOND_ID_SLOT: i32 = -2;
+const GRANTOR_SLOT: i32 = -2;
+const ORIGINAL_LIMIT_SLOT: i32 = -2;
+const RAISED_LIMIT_SLOT: i32 = -3;
 /// The slot of the number in a note that has only one.
-const ONLY_PLACE: i32 = 0;
+const ONLY_SLOT: i32 = 0;
 
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
@@ -308,39 +308,39 @@ fn pack(note: &Note) -> Option<Numbers> {
                 Start::Latest => LATEST,
                 Start::Time(time) => *time,
             };
-            [(ONLY_PLACE, timestamp)].into()
+            [(ONLY_SLOT, timestamp)].into()
         }
         Note::Compacted(Compaction { ids, ends }) => with_ids(ends, ids.source, ids.destination),
-        Note::Quota(value) => [(ONLY_PLACE, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
-        Note::RepairAllowed(Permit { grantor, log_ends }) => {
+        Note::Quota(value) => [(ONLY_SLOT, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
+        Note::RepairAllowed(RepairPermit { grantor, log_ends }) => {
             let mut numbers = with_id(&log_ends.offsets, log_ends.topic);
             if *grantor == Grantor::Failover {
-                numbers.insert(GRANTOR_PLACE, GIVEN_BY_FAILOVER);
+                numbers.insert(GRANTOR_SLOT, GIVEN_BY_FAILOVER);
             }
             numbers
         }
         Note::ActiveFrom(log_starts) => with_id(&log_starts.offsets, log_starts.topic),
         Note::LimitRaised(limit) => {
             let mut numbers = with_id(&limit.log_ends.offsets, limit.log_ends.topic);
-            numbers.insert(ORIGINAL_LIMIT_PLACE, limit.original);
-            numbers.insert(RAISED_LIMIT_PLACE, limit.raised);
+            numbers.insert(ORIGINAL_LIMIT_SLOT, limit.original);
+            numbers.insert(RAISED_LIMIT_SLOT, limit.raised);
             numbers
         }
         Note::Expired(ranges) => ranges
             .iter()
-            .flat_map(|(index, range)| [(*index, range.start), (end_place(*index), range.end)])
+            .flat_map(|(index, range)| [(*index, range.start), (end_slot(*index), range.end)])
             .collect(),
         Note::Finished(Side::Source) => Numbers::new(),
-        Note::Finished(Side::Destination) => [(ONLY_PLACE, DESTINATION_IS_ACTIVE)].into(),
-        Note::ExcessBytes(bytes) => [(ONLY_PLACE, *bytes)].into(),
-        Note::FailoverTime(time_ms) => [(ONLY_PLACE, *time_ms)].into(),
-        Note::Replicas(factor) => [(ONLY_PLACE, i64::from(*factor))].into(),
-        Note::OtherStateTopic(id) => [(ONLY_PLACE, i64::from_be_bytes(id.0))].into(),
+        Note::Finished(Side::Destination) => [(ONLY_SLOT, DESTINATION_IS_ACTIVE)].into(),
+        Note::ExcessBytes(bytes) => [(ONLY_SLOT, *bytes)].into(),
+        Note::FailoverTime(time_ms) => [(ONLY_SLOT, *time_ms)].into(),
+        Note::Replicas(factor) => [(ONLY_SLOT, i64::from(*factor))].into(),
+        Note::OtherStateTopic(id) => [(ONLY_SLOT, i64::from_be_bytes(id.0))].into(),
     })
 }
 
 fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
-    let mut take = |place| numbers.remove(&place).unwrap_or(0).to_be_bytes();
+    let mut take = |slot| numbers.remove(&slot).unwrap_or(0).to_be_bytes();
 
     Some(match kind {
         NoteKind::Stop
@@ -367,7 +367,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::TakenBack => Note::TakenBack,
         NoteKind::UnreadEndsAccepted => Note::UnreadEndsAccepted,
         NoteKind::MirrorFinished => Note::MirrorFinished,
-        NoteKind::Finished => Note::Finished(match i64::from_be_bytes(take(ONLY_PLACE)) {
+        NoteKind::Finished => Note::Finished(match i64::from_be_bytes(take(ONLY_SLOT)) {
             DESTINATION_IS_ACTIVE => Side::Destination,
             _ => Side::Source,
         }),
@@ -376,29 +376,29 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::FailoverOffsets => Note::FailoverOffsets(numbers),
         NoteKind::Repaired => Note::Repaired(numbers),
         NoteKind::LateStart => Note::LateStart(LateStart {
-            original: ShortId(take(FIRST_ID_PLACE)),
-            copy: ShortId(take(SECOND_ID_PLACE)),
+            original: ShortId(take(FIRST_ID_SLOT)),
+            copy: ShortId(take(SECOND_ID_SLOT)),
             first_offsets: numbers,
         }),
         NoteKind::OldEnds => Note::OldEnds(OldEnds {
-            original: ShortId(take(FIRST_ID_PLACE)),
+            original: ShortId(take(FIRST_ID_SLOT)),
             ends: numbers,
         }),
-        NoteKind::Began => Note::Began(match i64::from_be_bytes(take(ONLY_PLACE)) {
+        NoteKind::Began => Note::Began(match i64::from_be_bytes(take(ONLY_SLOT)) {
             EARLIEST => Start::Earliest,
             LATEST => Start::Latest,
             time => Start::Time(time),
         }),
         NoteKind::Compacted => Note::Compacted(Compaction {
             ids: BySide {
-                source: ShortId(take(FIRST_ID_PLACE)),
-                destination: ShortId(take(SECOND_ID_PLACE)),
+                source: ShortId(take(FIRST_ID_SLOT)),
+                destination: ShortId(take(SECOND_ID_SLOT)),
             },
             ends: numbers,
         }),
-        NoteKind::Quota => Note::Quota(QuotaValue(f64::from_be_bytes(take(ONLY_PLACE)))),
-        NoteKind::RepairAllowed => Note::RepairAllowed(Permit {
-            grantor: match i64::from_be_bytes(take(GRANTOR_PLACE)) {
+        NoteKind::Quota => Note::Quota(QuotaValue(f64::from_be_bytes(take(ONLY_SLOT)))),
+        NoteKind::RepairAllowed => Note::RepairAllowed(RepairPermit {
+            grantor: match i64::from_be_bytes(take(GRANTOR_SLOT)) {
                 GIVEN_BY_FAILOVER => Grantor::Failover,
                 _ => Grantor::Operator,
             },
@@ -406,31 +406,31 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         }),
         NoteKind::ActiveFrom => Note::ActiveFrom(log_offsets(numbers)),
         NoteKind::LimitRaised => Note::LimitRaised(RaisedLimit {
-            original: i64::from_be_bytes(take(ORIGINAL_LIMIT_PLACE)),
-            raised: i64::from_be_bytes(take(RAISED_LIMIT_PLACE)),
+            original: i64::from_be_bytes(take(ORIGINAL_LIMIT_SLOT)),
+            raised: i64::from_be_bytes(take(RAISED_LIMIT_SLOT)),
             log_ends: log_offsets(numbers),
         }),
         NoteKind::Expired => {
             let ranges = numbers.range(0..).filter_map(|(index, first)| {
-                let end = numbers.get(&end_place(*index))?;
+                let end = numbers.get(&end_slot(*index))?;
                 Some((*index, *first..*end))
             });
             Note::Expired(ranges.collect())
         }
-        NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_PLACE))),
-        NoteKind::FailoverTime => Note::FailoverTime(i64::from_be_bytes(take(ONLY_PLACE))),
-        NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_PLACE)).try_into().ok()?),
-        NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_PLACE))),
+        NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_SLOT))),
+        NoteKind::FailoverTime => Note::FailoverTime(i64::from_be_bytes(take(ONLY_SLOT))),
+        NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_SLOT)).try_into().ok()?),
+        NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_SLOT))),
     })
 }
 
 /// The slot for the end of the range whose start is in slot `partition`.
-const fn end_place(partition: i32) -> i32 {
+const fn end_slot(partition: i32) -> i32 {
     (-1_i32).saturating_sub(partition)
 }
 
 fn log_offsets(mut numbers: Numbers) -> LogOffsets {
-    let topic = numbers.remove(&FIRST_ID_PLACE).unwrap_or(0);
+    let topic = numbers.remove(&FIRST_ID_SLOT).unwrap_or(0);
     LogOffsets {
         topic: ShortId(topic.to_be_bytes()),
         offsets: numbers,
@@ -439,13 +439,13 @@ fn log_offsets(mut numbers: Numbers) -> LogOffsets {
 
 fn with_id(offsets: &Numbers, id: ShortId) -> Numbers {
     let mut numbers = offsets.clone();
-    numbers.insert(FIRST_ID_PLACE, i64::from_be_bytes(id.0));
+    numbers.insert(FIRST_ID_SLOT, i64::from_be_bytes(id.0));
     numbers
 }
 
 fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
     let mut numbers = with_id(offsets, first);
-    numbers.insert(SECOND_ID_PLACE, i64::from_be_bytes(second.0));
+    numbers.insert(SECOND_ID_SLOT, i64::from_be_bytes(second.0));
     numbers
 }
 
@@ -483,7 +483,7 @@ mod tests {
         let ends_and_ids = Numbers::from([(-2, 2), (-1, 1), (2, 7)]);
         let log_offsets = LogOffsets::new(source, ends.clone());
         let permit = |grantor| {
-            Note::RepairAllowed(Permit {
+            Note::RepairAllowed(RepairPermit {
                 grantor,
                 log_ends: log_offsets.clone(),
             })
@@ -561,8 +561,8 @@ mod tests {
             ..StoppedPartition::at(5, Ending::Halted)
         };
         let result = StopResult {
-            source: SourceAtEnd::Hindered,
-            omits_shortfalls: true,
+            source: SourceAtEnd::Blocked,
+            omits_incomplete_partitions: true,
             refresh_interval: Duration::from_secs(30),
             partitions: [
                 (0, counted),
@@ -582,7 +582,7 @@ mod tests {
         [Fate::Undecided, Fate::Removed, Fate::Kept([(2, 6)].into())].map(|fate| EarlyRescue {
             saved: [(2, 5..7)].into(),
             bytes: 300,
-            obstacle: (fate == Fate::Undecided).then(|| "denied".into()),
+            blocker: (fate == Fate::Undecided).then(|| "denied".into()),
             fate,
             ..EarlyRescue::new("t".into(), TopicId([1; 16]), 3)
         })
@@ -599,7 +599,7 @@ mod tests {
     fn a_repair_flag_of_an_older_version_loads_as_a_permit_for_no_records() {
         let loaded = unpack(NoteKind::RepairAllowed, Numbers::new());
 
-        assert_eq!(loaded, Some(Note::RepairAllowed(Permit::default())));
+        assert_eq!(loaded, Some(Note::RepairAllowed(RepairPermit::default())));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! `[truncating] [destination-ahead] ...`. Version 0.2.0 and earlier wrote no code, so it is
 //! inferred from their wording.
 
-use truemirror_domain::reasons::{Code, Label, Reason, ReasonCodec, RepairObstacle};
+use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason, ReasonCodec};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::PartitionValue;
 
@@ -27,7 +27,7 @@ const REMEDIES: [&str; 4] = [
 
 /// For a text without a code, the first row whose phrase it contains gives the code. These phrases
 /// are in stored records, so they must stay even when a message changes.
-const WORDS_OF_CODES: &[(Code, &str)] = &[
+const PHRASES_BY_CODE: &[(Code, &str)] = &[
     (Code::RecordsMissing, "acknowledges this"),
     (Code::OldFormat, "mirrors format 2"),
     (Code::RepairWaits, "waits at an obstacle"),
@@ -173,8 +173,8 @@ pub fn decode(text: &str) -> Reason {
         [first, .., last] => (Some(label_of(first)), Some(label_of(last))),
     };
 
-    let (message, obstacle) = match message.split_once(WAITS) {
-        Some((message, obstacle)) => (message, Some(RepairObstacle::Waits(obstacle.to_owned()))),
+    let (message, blocker) = match message.split_once(WAITS) {
+        Some((message, blocker)) => (message, Some(BlockedRepair::Waits(blocker.to_owned()))),
         None => (message, None),
     };
     let (facts, remedy) = split_remedy(message);
@@ -184,7 +184,7 @@ pub fn decode(text: &str) -> Reason {
         cause,
         facts: facts.to_owned(),
         remedy: remedy.map(str::to_owned),
-        obstacle: obstacle.map(Box::new),
+        blocker: blocker.map(Box::new),
     }
 }
 
@@ -236,7 +236,7 @@ fn label_of(name: &str) -> Label {
 }
 
 fn infer_code(message: &str) -> Option<Code> {
-    let row = WORDS_OF_CODES
+    let row = PHRASES_BY_CODE
         .iter()
         .find(|(_, words)| message.contains(words));
     row.map(|(code, _)| *code)

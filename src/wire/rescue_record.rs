@@ -22,7 +22,7 @@ wire_struct! {
         partitions: i32 [0..],
         saved: Vec<SavedFields> [0..],
         bytes: i64 [0..],
-        obstacle: Option<Arc<str>> [0..],
+        blocker: Option<Arc<str>> [0..],
         fate: i8 [0..],
         kept: Vec<KeptFields> [0..],
     }
@@ -64,7 +64,7 @@ impl EarlyRescueFields {
             partitions: rescue.partitions,
             saved: saved.collect(),
             bytes: rescue.bytes.try_into().unwrap_or(i64::MAX),
-            obstacle: rescue.obstacle.clone(),
+            blocker: rescue.blocker.clone(),
             fate: match rescue.fate {
                 Fate::Undecided => UNDECIDED,
                 Fate::Removed => REMOVED,
@@ -90,7 +90,7 @@ impl EarlyRescueFields {
             partitions: self.partitions,
             saved: saved.collect(),
             bytes: self.bytes.try_into().unwrap_or(0),
-            obstacle: self.obstacle,
+            blocker: self.blocker,
             fate: match self.fate {
                 REMOVED => Fate::Removed,
                 KEPT => Fate::Kept(kept.collect()),

@@ -18,7 +18,7 @@ const UNKNOWN: i64 = -1;
 /// The reasons why mirroring ended, by their stored numbers.
 const ENDINGS: [(i8, Ending); 6] = [
     (0, Ending::CaughtUp),
-    (1, Ending::SourceSilent),
+    (1, Ending::SourceUnresponsive),
     (2, Ending::GivenUp),
     (3, Ending::Halted),
     (4, Ending::Unreported),
@@ -33,7 +33,7 @@ wire_struct! {
         is_uncopied: bool [0..],
         source_has_listed: bool [0..],
         source_is_hindered: bool [0..],
-        omits_shortfalls: bool [0..],
+        omits_incomplete_partitions: bool [0..],
         refresh_interval_ms: i64 [0..],
         /// Null until the stop has a result.
         partitions: Option<Vec<StoppedPartitionFields>> [0..],
@@ -91,7 +91,7 @@ pub(crate) fn age_to_millis(age: Option<Duration>) -> i64 {
     })
 }
 
-pub(crate) fn age_of_millis(millis: i64) -> Option<Duration> {
+pub(crate) fn age_from_millis(millis: i64) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
@@ -115,8 +115,9 @@ impl StopFields {
             is_abandoned: note.is_abandoned,
             is_uncopied: note.is_uncopied,
             source_has_listed: source == Some(SourceAtEnd::Listed),
-            source_is_hindered: source == Some(SourceAtEnd::Hindered),
-            omits_shortfalls: result.is_some_and(|result| result.omits_shortfalls),
+            source_is_hindered: source == Some(SourceAtEnd::Blocked),
+            omits_incomplete_partitions: result
+                .is_some_and(|result| result.omits_incomplete_partitions),
             refresh_interval_ms: age_to_millis(result.map(|result| result.refresh_interval)),
             partitions,
         }
@@ -126,14 +127,14 @@ impl StopFields {
         let source = if self.source_has_listed {
             SourceAtEnd::Listed
         } else if self.source_is_hindered {
-            SourceAtEnd::Hindered
+            SourceAtEnd::Blocked
         } else {
-            SourceAtEnd::Silent
+            SourceAtEnd::Unreachable
         };
         let result = self.partitions.map(|partitions| StopResult {
             source,
-            omits_shortfalls: self.omits_shortfalls,
-            refresh_interval: age_of_millis(self.refresh_interval_ms).unwrap_or_default(),
+            omits_incomplete_partitions: self.omits_incomplete_partitions,
+            refresh_interval: age_from_millis(self.refresh_interval_ms).unwrap_or_default(),
             partitions: partitions
                 .iter()
                 .map(|fields| (fields.partition_index, fields.to_partition()))
@@ -182,7 +183,7 @@ impl StoppedPartitionFields {
             most_records: known(self.most_records),
             decided_records: self.decided_records,
             open_transactions: self.open_transactions,
-            age: age_of_millis(self.age_ms),
+            age: age_from_millis(self.age_ms),
             unconfirmed: self.unconfirmed.offsets(),
         }
     }

@@ -15,7 +15,7 @@ use truemirror_domain::reasons::Code;
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 7_500;
 /// An operator reads the guide and the runbook in about an hour.
-const MOST_WORDS: usize = 15_350;
+const MAX_WORDS: usize = 15_350;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -55,7 +55,7 @@ fn report(faults: &[String]) {
 }
 
 /// A page in two parts: the text outside of fenced blocks, and the blocks with their languages.
-fn parted(page: &str) -> (String, Vec<(String, String)>) {
+fn split_code_blocks(page: &str) -> (String, Vec<(String, String)>) {
     let mut text = String::new();
     let mut blocks = Vec::new();
     let mut open: Option<(usize, String, String)> = None;
@@ -97,7 +97,7 @@ fn the_readme_is_short_and_links_to_every_page() {
         .iter()
         .map(|page| read(page).split_whitespace().count())
         .sum();
-    assert!(words <= MOST_WORDS, "{words} words");
+    assert!(words <= MAX_WORDS, "{words} words");
     for page in parts.concat() {
         assert!(readme.contains(&format!("]({page})")), "{page}");
     }
@@ -105,7 +105,7 @@ fn the_readme_is_short_and_links_to_every_page() {
 
 /// The anchors that GitHub gives to the headings of a page.
 fn anchors(page: &str) -> BTreeSet<String> {
-    let (text, _) = parted(page);
+    let (text, _) = split_code_blocks(page);
     // A reworded heading keeps the anchor that released programs print.
     let mut found: BTreeSet<String> = text
         .lines()
@@ -154,7 +154,7 @@ fn all_links_and_anchors_resolve() {
     let mut faults = Vec::new();
     for (name, page) in pages() {
         let path = root().join(&name);
-        let (text, _) = parted(&page);
+        let (text, _) = split_code_blocks(&page);
         let targets = text.split("](").skip(1);
         for target in targets.filter_map(|rest| rest.split(')').next()) {
             let fault = broken(path.parent().unwrap(), target, &page);
@@ -245,7 +245,7 @@ fn every_documented_command_line_parses() {
     let mut faults = Vec::new();
     let mut seen = 0;
     for (name, page) in pages() {
-        let (text, blocks) = parted(&page);
+        let (text, blocks) = split_code_blocks(&page);
         for (_, block) in blocks.iter().filter(|(language, _)| language == "sh") {
             for mut words in block.replace("\\\n", " ").lines().flat_map(commands) {
                 let assigned = |word: &String| word.split('/').next().unwrap().contains('=');
@@ -367,7 +367,7 @@ fn every_documented_configuration_parses() {
     let mut faults = Vec::new();
     let mut seen = 0;
     for (name, page) in pages() {
-        let (_, blocks) = parted(&page);
+        let (_, blocks) = split_code_blocks(&page);
         for (_, block) in blocks.iter().filter(|(language, _)| language == "toml") {
             seen += 1;
             // A file for --command-config has keys and no table.
@@ -388,7 +388,7 @@ fn every_documented_configuration_parses() {
 
 /// The rows of the tables of a page, as their cells, each with the last heading before it.
 fn rows(page: &str) -> Vec<(String, Vec<String>)> {
-    let (text, _) = parted(page);
+    let (text, _) = split_code_blocks(page);
     let mut heading = String::new();
     let mut rows = Vec::new();
     for line in text.lines() {

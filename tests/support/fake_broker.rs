@@ -65,7 +65,7 @@ pub(crate) enum Reply {
     /// These bytes are sent.
     Bytes(Bytes),
     /// Nothing is sent, and the connection stays open.
-    Silence,
+    NoResponse,
     /// The connection is closed.
     Close,
 }
@@ -114,10 +114,10 @@ where
             None if asked.is::<ApiVersionsRequest>() => {
                 asked.answer::<ApiVersionsRequest>(&all_versions())
             }
-            None => Reply::Silence,
+            None => Reply::NoResponse,
         };
         match said {
-            Reply::Silence => {}
+            Reply::NoResponse => {}
             Reply::Close => return,
             Reply::Bytes(bytes) => {
                 if stream.write_all(&bytes).await.is_err() {

@@ -575,14 +575,14 @@ impl KafkaCluster {
                     return Err(format!("broker {id} sees {seen:?}"));
                 }
             }
-            self.leaders_answer(topic, &seen).await
+            self.leaders_respond(topic, &seen).await
         })
         .await;
     }
 
     /// Asks every running leader for the end offsets of its partitions, which only a leader
     /// returns.
-    async fn leaders_answer(
+    async fn leaders_respond(
         &self,
         topic: &str,
         seen: &BTreeMap<i32, PartitionView>,

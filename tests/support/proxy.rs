@@ -265,7 +265,7 @@ impl ProxyHandle {
 
     /// Adds a rule and waits until it has been applied to a request. A long poll that is already in
     /// flight is not subject to it.
-    pub async fn add_and_meet(&self, rule: Rule) {
+    pub async fn add_and_wait_until_applied(&self, rule: Rule) {
         let before = self.applied();
         self.add(rule);
         super::poll_until("the rule meets a request", async || {
@@ -299,7 +299,7 @@ impl ProxyHandle {
     }
 
     /// Closes all open connections to a broker, `None`: to all brokers.
-    pub fn cut_connections(&self, broker: Option<i32>) {
+    pub fn close_connections(&self, broker: Option<i32>) {
         for (id, each) in &mut self.state().brokers {
             if broker.is_none_or(|wanted| wanted == *id) {
                 std::mem::take(&mut each.cut).cancel();

@@ -24,7 +24,7 @@ use super::kafka::{ClusterOptions, KafkaCluster};
 use super::poll_until;
 
 /// A CA, with a directory for its certificates.
-pub struct Authority {
+pub struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     directory: tempfile::TempDir,
 }
@@ -40,7 +40,7 @@ pub struct Identity {
     pub keystore: PathBuf,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a self-signed CA.
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -134,11 +134,11 @@ pub fn with_tls(options: ClusterOptions, identity: &Identity) -> ClusterOptions 
     )
 }
 
-/// Clients need TLS and a certificate from `authority`.
+/// Clients need TLS and a certificate from `ca`.
 pub fn with_mutual_tls(
     options: ClusterOptions,
     identity: &Identity,
-    authority: &Authority,
+    ca: &TestCa,
 ) -> ClusterOptions {
     let client = |key: &str| format!("listener.name.client.{key}");
     with_tls(options, identity)
@@ -146,7 +146,7 @@ pub fn with_mutual_tls(
         .with(&client("ssl.truststore.type"), "PEM")
         .with(
             &client("ssl.truststore.location"),
-            &authority.ca_file().display().to_string(),
+            &ca.ca_file().display().to_string(),
         )
 }
 

@@ -22,7 +22,7 @@ fn is_full() -> bool {
 /// Prints how long something took. Only `tests/run full` enforces the limit, because there a
 /// release build has the machine to itself. Alongside other tests, the time only shows how busy the
 /// machine is.
-pub fn hold_to(limit: Duration, what: &str, took: Duration) {
+pub fn check_time_limit(limit: Duration, what: &str, took: Duration) {
     if std::env::var_os("TRUEMIRROR_TEST_LIMITS").is_some() {
         eprintln!("{what}: {took:?}");
         assert!(took < limit, "{what}: {took:?}, limit {limit:?}");

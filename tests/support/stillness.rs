@@ -14,12 +14,12 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tokio::time::Instant;
 
 /// A consumer at the end of a topic.
-pub struct Stillness {
+pub struct StallWatch {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<BTreeMap<i32, Duration>>,
 }
 
-impl Stillness {
+impl StallWatch {
     /// Begins at the end of partitions `0..partitions`.
     pub fn watch(bootstrap: &str, topic: &str, partitions: i32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));

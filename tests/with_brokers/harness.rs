@@ -444,7 +444,7 @@ mod long {
             proxy.set_mode_of_all(Mode::Pass);
             write.await;
         }
-        proxy.cut_connections(None);
+        proxy.close_connections(None);
         cluster.kill(1);
         cluster.start_again_on_new_port(1);
         cluster.wait_ready().await;

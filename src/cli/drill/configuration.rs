@@ -62,7 +62,7 @@ fn set(parent: &mut Table, table: &str, key: &str, value: impl Into<Value>) {
 
 /// Resets the settings that apply only to the real topics. The canary is mirrored from its first
 /// record, and in one direction only.
-pub(super) fn reset_keys_of_real_topics(config: &mut Config) {
+pub(super) fn reset_settings_of_real_topics(config: &mut Config) {
     config.destination.name = None;
     config.other_site = None;
     config.first_active = None;

@@ -24,7 +24,7 @@ use truemirror_preflight::mirrors::{NotOneMirror, only};
 use truemirror_terminal::arguments::ConfigArgs;
 
 use self::canary::{Canary, StepError};
-use self::configuration::{drill_config_text, reset_keys_of_real_topics};
+use self::configuration::{drill_config_text, reset_settings_of_real_topics};
 pub use self::report::{DrillReport, Loss};
 
 /// Arguments of `drill`.
@@ -80,7 +80,7 @@ where
     let (listener, _reservation) = reserve_port()?;
     let text = drill_config_text(&tables, &mirror.name, &name, &listener);
     let mut drill_config = Config::parse("the configuration of the drill", &text, site)?;
-    reset_keys_of_real_topics(&mut drill_config);
+    reset_settings_of_real_topics(&mut drill_config);
 
     let cluster = |endpoint: Endpoint<'_>| {
         let cluster = Cluster::new(endpoint.options());

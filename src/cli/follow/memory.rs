@@ -12,7 +12,7 @@ use truemirror_domain::failback::follower::Choice;
 const LARGEST_FILE_BYTES: u64 = 4_096;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MemoryError {
+pub(crate) enum StateFileError {
     #[error("cannot use the state file {}; check its directory and permissions", file.display())]
     Io { file: PathBuf, source: io::Error },
     #[error(
@@ -34,24 +34,24 @@ struct Content {
     generation: i64,
 }
 
-pub(super) struct Memory {
+pub(super) struct StateFile {
     file: PathBuf,
     saved: Content,
 }
 
-impl Memory {
+impl StateFile {
     /// Loads the file. Also writes it, so that a wrong path fails now rather than during a
     /// failover.
-    pub(super) fn open(file: &Path, topic: Option<String>) -> Result<Self, MemoryError> {
+    pub(super) fn open(file: &Path, topic: Option<String>) -> Result<Self, StateFileError> {
         let file = file.to_owned();
         let saved = match read(&file) {
             Ok(bytes) if !bytes.is_empty() => match serde_json::from_slice::<Content>(&bytes) {
                 Ok(content) if content.topic == topic => content,
-                Ok(_) => return Err(MemoryError::OtherTopic(file)),
-                Err(source) => return Err(MemoryError::Invalid { file, source }),
+                Ok(_) => return Err(StateFileError::OtherTopic(file)),
+                Err(source) => return Err(StateFileError::Invalid { file, source }),
             },
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                return Err(MemoryError::Io { file, source });
+                return Err(StateFileError::Io { file, source });
             }
             Ok(_) | Err(_) => Content {
                 topic,
@@ -71,7 +71,7 @@ impl Memory {
         })
     }
 
-    pub(super) fn save(&mut self, choice: Option<&Choice<String>>) -> Result<(), MemoryError> {
+    pub(super) fn save(&mut self, choice: Option<&Choice<String>>) -> Result<(), StateFileError> {
         let content = Content {
             topic: self.saved.topic.clone(),
             cluster: choice.map(|choice| choice.cluster.clone()),
@@ -84,8 +84,8 @@ impl Memory {
         Ok(())
     }
 
-    fn write(&self, content: &Content) -> Result<(), MemoryError> {
-        replace(&self.file, content).map_err(|source| MemoryError::Io {
+    fn write(&self, content: &Content) -> Result<(), StateFileError> {
+        replace(&self.file, content).map_err(|source| StateFileError::Io {
             file: self.file.clone(),
             source,
         })

@@ -18,11 +18,11 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 use truemirror_config::is_topic_name;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::follower::{Follower, Outlook};
+use truemirror_domain::failback::follower::{Follower, FollowerStatus};
 use truemirror_kafka::network::http::parse_url;
 use truemirror_security::SecretError;
 
-use self::memory::{Memory, MemoryError};
+use self::memory::{StateFile, StateFileError};
 use self::sites::Sites;
 use self::user_command::Announcement;
 
@@ -70,7 +70,7 @@ fn topic_name(text: &str) -> Result<String, &'static str> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FollowError {
     #[error(transparent)]
-    Memory(#[from] MemoryError),
+    StateFile(#[from] StateFileError),
     #[error("cannot read --token-file")]
     Token(#[from] SecretError),
     #[error("cannot listen for signals")]
@@ -82,7 +82,7 @@ pub(crate) async fn follow(args: &FollowArgs) -> Result<(), FollowError> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let sites = Sites::new(args)?;
-    let memory = Memory::open(&args.state_file, args.topic.clone())?;
+    let memory = StateFile::open(&args.state_file, args.topic.clone())?;
 
     tokio::select! {
         _ = terminate.recv() => {}
@@ -92,16 +92,16 @@ pub(crate) async fn follow(args: &FollowArgs) -> Result<(), FollowError> {
     Ok(())
 }
 
-async fn poll(mut sites: Sites, mut memory: Memory, command: &[OsString]) {
+async fn poll(mut sites: Sites, mut memory: StateFile, command: &[OsString]) {
     let mut follower = Follower {
         choice: memory.choice(),
     };
-    let mut last_outlook = Outlook::Settled;
+    let mut last_outlook = FollowerStatus::Settled;
     let mut announced = None;
 
     loop {
         let outlook = follower.observe(&sites.ask().await);
-        if outlook == Outlook::Conflict && last_outlook != outlook {
+        if outlook == FollowerStatus::Conflict && last_outlook != outlook {
             error!(
                 "the sites disagree with each other or with the last choice, so the address stays \
                  as it is. Run truemirror status. If it shows no conflict, confirm the active \
@@ -118,7 +118,7 @@ async fn poll(mut sites: Sites, mut memory: Memory, command: &[OsString]) {
 
         let due = follower.choice.clone().map(|choice| Announcement {
             choice,
-            is_moving: outlook == Outlook::Moving,
+            is_moving: outlook == FollowerStatus::Moving,
         });
         if let Some(due) = due.filter(|due| announced.as_ref() != Some(due)) {
             // A failed command may have done part of its work, so it runs again whatever comes

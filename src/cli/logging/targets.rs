@@ -20,11 +20,13 @@ const TARGETS: &[(&str, &str)] = &[
     ("truemirror_kafka::membership", "truemirror::kafka::group"),
     ("truemirror_kafka::network", "truemirror::kafka"),
     ("truemirror_kafka::records", "truemirror::kafka"),
+    ("truemirror_mirror::partition::missing_records", "truemirror::mirror::partition::shortfall"),
     ("truemirror_mirror::takeovers", "truemirror::mirror::turns"),
     ("truemirror_server::command_log", "truemirror::server::dispatch"),
     ("truemirror_sync::access", "truemirror::sync"),
     ("truemirror_sync::configs::bulk_fill", "truemirror::sync::fill_configs"),
     ("truemirror_sync::groups::configs", "truemirror::sync::group_configs"),
+    ("truemirror_sync::groups::invalid_offsets", "truemirror::sync::groups::invalid_commits"),
     ("truemirror_sync::groups::round", "truemirror::sync::groups"),
     ("truemirror_sync::groups::stop_round", "truemirror::sync::groups"),
     ("truemirror_cli::logging", "truemirror"),
@@ -145,6 +147,10 @@ mod tests {
             ),
             ("truemirror_sync::access::acls", "truemirror::sync::acls"),
             ("truemirror_sync::topics", "truemirror::sync::topics"),
+            (
+                "truemirror_sync::groups::invalid_offsets",
+                "truemirror::sync::groups::invalid_commits",
+            ),
         ];
         for directives in [
             "info",

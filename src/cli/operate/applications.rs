@@ -24,7 +24,7 @@ pub(super) async fn request(
     };
     let server = Server::connect(listener).await?;
     let response = server
-        .call_of_new_version("describe --groups", &request)
+        .call_or_require_upgrade("describe --groups", &request)
         .await?;
     decode_report("describe --groups", listener, &response.report)
 }
@@ -39,7 +39,7 @@ pub(super) async fn description(
     }
 
     // A selected group keeps all of its topics, because they should move together.
-    let selection = Selection::of_or_all(&flags.topics);
+    let selection = Selection::from_lists_or_all(&flags.topics);
     for mirror in &mut mirrors {
         mirror
             .topics

@@ -374,7 +374,7 @@ impl<'a> TopicCommand<'a> {
 fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
     matches!(
         topic.remark(),
-        Some(TopicRemark::AcknowledgesWrites | TopicRemark::AcknowledgesTask)
+        Some(TopicRemark::AcknowledgesWrites | TopicRemark::AcknowledgesFinding)
     )
 }
 

@@ -53,7 +53,7 @@ impl Clusters {
 
     /// An unreachable site may have had a failover that this site does not know about, so repeating
     /// a failover here still has an effect.
-    pub(super) fn is_other_site_silent(&self) -> bool {
+    pub(super) fn is_other_site_unreachable(&self) -> bool {
         self.is_pair() && self.verdict.source.answers == Some(false)
     }
 
@@ -89,7 +89,7 @@ impl Clusters {
             source,
             destination,
         } = self.names();
-        let effect = if self.is_other_site_silent() {
+        let effect = if self.is_other_site_unreachable() {
             "no topic will move"
         } else {
             "there is nothing to do"
@@ -105,7 +105,7 @@ impl Clusters {
             && verdict.stands_by()
             && verdict.source.answers == Some(true)
         {
-            let way_back = Verdict {
+            let reverse_mirror = Verdict {
                 mirror: pair.clone(),
                 pair: Some(verdict.mirror.clone()),
                 destination: verdict.source.clone(),
@@ -113,7 +113,7 @@ impl Clusters {
             };
             text.push_str(&format!(
                 "To make {source} active instead, run: truemirror switch {}\n",
-                way_back.flags_for_all()
+                reverse_mirror.flags_for_all()
             ));
         }
         text

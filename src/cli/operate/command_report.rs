@@ -75,14 +75,14 @@ impl CommandReport<'_> {
         };
         let sending = Box::pin(async {
             let server = Server::connect(listener).await?;
-            server.call_if_known(self.name, &request).await
+            server.call_if_supported(self.name, &request).await
         });
         matches!(timeout(REPORT_TIMEOUT, sending).await, Ok(Ok(Some(_))))
     }
 
     fn result_in_words(&self) -> String {
         if self.dry_run {
-            self.result.of_dry_run()
+            self.result.dry_run_text()
         } else {
             self.result.to_string()
         }

@@ -10,7 +10,7 @@ use super::applications;
 use super::arguments::DescribeFlags;
 use super::console::{eprint, print};
 use super::findings::request_report;
-use super::members::{Gathered, find_mirror, gather, listeners_of};
+use super::members::{MergedDescriptions, find_mirror, gather, listeners_of};
 use super::route::{SEARCH_TIMEOUT, first_responder, runs_mirror};
 use super::server::{OperateError, ServerArgs};
 use super::watch::watch;
@@ -40,7 +40,7 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
         find_mirror(&gathered, mirror)?;
     }
 
-    let selection = Selection::of_or_all(&flags.topics);
+    let selection = Selection::from_lists_or_all(&flags.topics);
     let is_selected = |topic: &str| selection.contains(topic);
     if flags.json {
         for unresponsive in &gathered.unresponsive {
@@ -64,7 +64,7 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
                     gathered.mirrors.extend(other.mirrors);
                     gathered.unresponsive.extend(other.unresponsive);
                 }
-                None => elsewhere.push_str(&out_of_reach(verdict)),
+                None => elsewhere.push_str(&unreachable_site_line(verdict)),
             }
         }
     }
@@ -88,7 +88,7 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
 async fn request_verdicts(
     listener: &ServerArgs,
     mirror: Option<&str>,
-    gathered: &Gathered,
+    gathered: &MergedDescriptions,
 ) -> Vec<Verdict> {
     let needs_clusters = |described: &DescribedMirror| {
         let has_rescue_topic = described
@@ -108,7 +108,10 @@ async fn request_verdicts(
     report.unwrap_or_default().mirrors
 }
 
-async fn gather_at_other_site(listener: &ServerArgs, verdict: &Verdict) -> Option<Gathered> {
+async fn gather_at_other_site(
+    listener: &ServerArgs,
+    verdict: &Verdict,
+) -> Option<MergedDescriptions> {
     let mirror = &verdict.mirror;
     let listeners = listeners_of(verdict, listener);
     let responder = first_responder(listeners, |report| runs_mirror(report, mirror)).await?;
@@ -116,7 +119,7 @@ async fn gather_at_other_site(listener: &ServerArgs, verdict: &Verdict) -> Optio
 }
 
 /// The line that is printed instead of the other site's partitions if they cannot be fetched.
-fn out_of_reach(verdict: &Verdict) -> String {
+fn unreachable_site_line(verdict: &Verdict) -> String {
     let from = &verdict.source.name;
     let to = &verdict.destination.name;
     let cause = match verdict.processes.as_deref() {

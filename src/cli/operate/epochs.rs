@@ -62,7 +62,7 @@ pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Select
 /// stop.
 pub(super) async fn warnings(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
     let lines = match fetch(args, mirror, selection).await {
-        Ok(partitions) => inexact_lines(&partitions),
+        Ok(partitions) => resume_risk_lines(&partitions),
         Err(line) => vec![line],
     };
     let lines = lines.iter();
@@ -75,7 +75,7 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
     let steps = partitions.iter().map(|partition| partition.steps);
     let rising = steps.clone().filter(|steps| *steps > 0).count();
 
-    let mut lines = inexact_lines(partitions);
+    let mut lines = resume_risk_lines(partitions);
     if lines.is_empty() {
         lines.push(
             "running consumers at or beyond the end of the mirrored log would resume at the \
@@ -96,7 +96,7 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
 /// Why the running consumers of a partition might not resume at the correct record. The lines are
 /// printed in this order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Inexact<'p> {
+enum ResumeRisk<'p> {
     /// The leader did not report the epochs of the mirrored log.
     EpochsUnknown,
     CannotRise {
@@ -106,7 +106,7 @@ enum Inexact<'p> {
     Repeats,
 }
 
-impl<'p> Inexact<'p> {
+impl<'p> ResumeRisk<'p> {
     fn of(partition: &'p EpochForecastPartition) -> Option<Self> {
         if let Some(obstacle) = &partition.obstacle {
             return Some(Self::CannotRise { obstacle });
@@ -119,7 +119,7 @@ impl<'p> Inexact<'p> {
     }
 }
 
-impl fmt::Display for Inexact<'_> {
+impl fmt::Display for ResumeRisk<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::EpochsUnknown => f.write_str(
@@ -141,14 +141,14 @@ impl fmt::Display for Inexact<'_> {
 
 /// One line for each topic and each reason why running consumers might not resume at the correct
 /// record.
-fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
-    let mut names_by_reason: BTreeMap<(&str, Inexact<'_>), Vec<String>> = BTreeMap::new();
+fn resume_risk_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
+    let mut names_by_reason: BTreeMap<(&str, ResumeRisk<'_>), Vec<String>> = BTreeMap::new();
     for partition in partitions {
-        let Some(reason) = Inexact::of(partition) else {
+        let Some(reason) = ResumeRisk::of(partition) else {
             continue;
         };
         let index = partition.partition_index;
-        let name = if reason == Inexact::Repeats {
+        let name = if reason == ResumeRisk::Repeats {
             format!("{index} ({} offsets)", partition.repeated_offsets)
         } else {
             index.to_string()
@@ -214,6 +214,6 @@ mod tests {
              mirrored records have a higher epoch than on the source\n"
         );
         assert!(text(&partitions[..1]).ends_with("would resume at the correct offset\n"));
-        assert!(inexact_lines(&partitions[..1]).is_empty());
+        assert!(resume_risk_lines(&partitions[..1]).is_empty());
     }
 }

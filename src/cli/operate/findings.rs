@@ -34,7 +34,7 @@ pub(super) async fn request_report(
         ..args.clone()
     };
     let server = Server::connect(&listener).await?;
-    let Some(response) = server.call_if_known("readiness", request).await? else {
+    let Some(response) = server.call_if_supported("readiness", request).await? else {
         return Ok(Report::default());
     };
 
@@ -43,7 +43,7 @@ pub(super) async fn request_report(
 
 /// The verdict for a switch. Waits for a process that has just started, because its verdict blocks
 /// the switch until it has loaded its state.
-pub(super) async fn of_switch(
+pub(super) async fn request_switch_verdict(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
@@ -63,7 +63,7 @@ pub(super) async fn of_switch(
 
 /// How long a failover waits for the verdict.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Haste {
+pub(super) enum VerdictUrgency {
     /// Wait only briefly, because clients are waiting for the failover.
     Urgent,
     /// Wait longer: a loss limit depends on the verdict, so a slow cluster must not be mistaken for
@@ -71,21 +71,21 @@ pub(super) enum Haste {
     Thorough,
 }
 
-pub(super) async fn of_stop(
+pub(super) async fn request_stop_verdict(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
-    haste: Haste,
+    urgency: VerdictUrgency,
 ) -> StopVerdict {
-    let (request, timeout) = match haste {
-        Haste::Urgent => {
+    let (request, timeout) = match urgency {
+        VerdictUrgency::Urgent => {
             let request = DescribeReadinessRequest {
                 is_urgent: true,
                 ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
             };
             (request, STOP_VERDICT_TIMEOUT)
         }
-        Haste::Thorough => {
+        VerdictUrgency::Thorough => {
             let request = Depth::Findings.request(Some(mirror), STOP_VERDICT_TIMEOUT);
             (request, 3 * CLUSTER_TIMEOUT)
         }
@@ -96,7 +96,7 @@ pub(super) async fn of_stop(
         Ok(report) => StopVerdict::of(report, mirror, |topic| selection.contains(topic)),
         // The stop request will report these errors itself.
         Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
-            doubt: Some(error.first_line()),
+            uncertainty: Some(error.first_line()),
             ..StopVerdict::default()
         },
         Err(error) => {
@@ -112,7 +112,7 @@ pub(super) async fn of_stop(
                     &text,
                     remedy,
                 )],
-                doubt: Some(text),
+                uncertainty: Some(text),
                 ..StopVerdict::default()
             }
         }

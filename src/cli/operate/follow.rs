@@ -48,8 +48,8 @@ pub(super) async fn follow(
     let mut printed_steps = 0;
     let mut is_disconnected = false;
 
-    let longest_silence = listener.timeout.saturating_add(EXTRA_WAIT);
-    while changed_at.elapsed() < longest_silence {
+    let stall_timeout = listener.timeout.saturating_add(EXTRA_WAIT);
+    while changed_at.elapsed() < stall_timeout {
         let current = match reader.read().await {
             Ok(record) => record.unwrap_or_default(),
             Err(error) => {
@@ -75,7 +75,7 @@ pub(super) async fn follow(
                 return Ok(Some(current));
             }
             if current.step == SwitchStep::GivenUp {
-                eprint(&given_up_text(mirror, clusters, &current))?;
+                eprint(&aborted_text(mirror, clusters, &current))?;
                 return Ok(None);
             }
             previous = current;
@@ -213,7 +213,7 @@ pub(super) fn done_text(
     )
 }
 
-fn given_up_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> String {
+fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> String {
     let was_checked = !switch.time_of(SwitchStep::Quiet).is_zero();
     let outcome = if was_checked {
         "was aborted"
@@ -315,7 +315,7 @@ mod tests {
                 reason: Some(format!("topic orders {state}").into()),
                 ..SwitchValue::default()
             };
-            let text = given_up_text("east", &Clusters::example(), &switch);
+            let text = aborted_text("east", &Clusters::example(), &switch);
             assert!(text.contains(words), "{text}");
         }
     }

@@ -51,7 +51,7 @@ pub(super) struct Losses<'f> {
     /// The uncounted topics that are no longer mirrored.
     unmirrored: &'f [String],
     /// A warning that the source may also have records in topics whose names are unknown.
-    doubt: Option<String>,
+    uncertainty: Option<String>,
     /// The mirror's `metadata_refresh_interval`, if the source's topics could not be listed. New
     /// topics and partitions may have gone unnoticed for that long.
     unlisted_time: Option<Duration>,
@@ -72,7 +72,7 @@ pub(super) struct Forecast {
 
 /// How much a forecast finds out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Extent {
+pub(super) enum ForecastScope {
     /// Only how far behind in time each partition is, which needs no request to the source.
     Ages,
     /// Also the missing records, the open transactions and the groups.
@@ -85,11 +85,11 @@ pub(super) async fn fetch(
     args: &ServerArgs,
     name: &str,
     selection: &Selection,
-    extent: Extent,
+    extent: ForecastScope,
 ) -> Result<Forecast, OperateError> {
     let request = DescribeClusterMirrorsRequest {
         mirror_names: vec![Arc::from(name)],
-        forecast: extent == Extent::Records,
+        forecast: extent == ForecastScope::Records,
         ..DescribeClusterMirrorsRequest::default()
     };
     let call = async { Server::connect(args).await?.describe(&request).await };
@@ -123,7 +123,7 @@ pub(super) async fn fetch(
         .and_then(DescribeCopiesResponse::refresh_interval);
     let observations = match copies {
         Some(copies) => copies.into_observations(),
-        None => observations_of_lags(&mirror, forecast.as_ref()),
+        None => observations_from_lags(&mirror, forecast.as_ref()),
     };
     Ok(Forecast {
         mirror,
@@ -136,7 +136,7 @@ pub(super) async fn fetch(
 
 /// Derives the age of each partition's copy from what version 0.3.0 reports: the time lag, or the
 /// age of the records held back by an open transaction, which that lag does not include.
-fn observations_of_lags(
+fn observations_from_lags(
     mirror: &DescribedMirror,
     forecast: Option<&MirrorForecast>,
 ) -> Observations {
@@ -175,7 +175,7 @@ async fn describe_copies(
         is_forwarded: false,
     };
     let server = Server::connect(args).await?;
-    server.call_if_known("forecast", &request).await
+    server.call_if_supported("forecast", &request).await
 }
 
 /// The partitions of a forecast, without states.
@@ -320,7 +320,7 @@ impl Forecast {
             unlisted_time,
             uncounted: uncounted.into_iter().collect(),
             unmirrored: &self.unmirrored,
-            doubt: verdict.doubt.clone(),
+            uncertainty: verdict.uncertainty.clone(),
             rows,
             forecast,
         }
@@ -422,7 +422,7 @@ impl Losses<'_> {
     pub(super) fn total(&self) -> Loss {
         let counted = self.rows.iter().map(|row| row.loss);
         let uncounted = self.uncounted.iter();
-        let unnamed = self.doubt.iter();
+        let unnamed = self.uncertainty.iter();
         let total: Loss = counted
             .chain(uncounted.map(|_| Loss::unknown(Unknown::NotCopied)))
             .chain(unnamed.map(|_| Loss::unknown(Unknown::Unreported)))
@@ -496,7 +496,7 @@ impl Losses<'_> {
         ]);
 
         let source = names.source;
-        let heading = if contact == SourceContact::Answers {
+        let heading = if contact == SourceContact::Reachable {
             format!("If {source} went down now, a failover would lose:")
         } else {
             format!("With {source} unreachable, a failover would lose:")
@@ -596,7 +596,7 @@ impl Losses<'_> {
             return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {
-            if contact == SourceContact::Silent {
+            if contact == SourceContact::Unreachable {
                 return vec!["records that consumer groups would reprocess: unknown".to_owned()];
             }
             return vec![format!(
@@ -659,7 +659,7 @@ impl Losses<'_> {
         if errors.is_empty() {
             Ok(())
         } else {
-            errors.extend(self.doubt.clone());
+            errors.extend(self.uncertainty.clone());
             Err(OperateError::AboveLimit(errors.join("; ")))
         }
     }
@@ -746,7 +746,7 @@ mod tests {
             ..StopVerdict::default()
         };
 
-        let losses = forecast.losses(&Selection::of_or_all(&[]), &verdict);
+        let losses = forecast.losses(&Selection::from_lists_or_all(&[]), &verdict);
         assert_eq!(losses.total().records().most, None);
     }
 
@@ -794,7 +794,7 @@ mod tests {
             forecast: Some(&forecast),
             ..Losses::default()
         };
-        let text = losses.text(NAMES, SourceContact::Answers) + &losses.left_out("eu").join("\n");
+        let text = losses.text(NAMES, SourceContact::Reachable) + &losses.left_out("eu").join("\n");
         let squeezed: Vec<String> = text
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -885,7 +885,7 @@ mod tests {
         assert!(losses.check_limits(&limits).is_err());
         assert!(
             losses
-                .text(NAMES, SourceContact::Silent)
+                .text(NAMES, SourceContact::Unreachable)
                 .contains("invoices")
         );
     }
@@ -900,11 +900,11 @@ mod tests {
             observations: observations(),
         };
         let verdict = StopVerdict {
-            doubt: Some("the state topic of eu is not read".to_owned()),
+            uncertainty: Some("the state topic of eu is not read".to_owned()),
             ..StopVerdict::default()
         };
 
-        let losses = forecast.losses(&Selection::of_or_all(&[]), &verdict);
+        let losses = forecast.losses(&Selection::from_lists_or_all(&[]), &verdict);
         assert_eq!(losses.total().records().most, None);
         assert_eq!(losses.total().time(), None);
 
@@ -925,7 +925,7 @@ mod tests {
             unmirrored: Vec::new(),
             observations: observations(),
         };
-        let selection = Selection::of_or_all(&[]);
+        let selection = Selection::from_lists_or_all(&[]);
         let bounded_topics = |verdict: &StopVerdict| -> BTreeSet<String> {
             let rows = forecast.losses(&selection, verdict).rows.into_iter();
             rows.filter(|row| row.loss.records().most.is_some())
@@ -967,7 +967,7 @@ mod tests {
                 }
             }
 
-            let observations = observations_of_lags(&mirror, Some(&forecast));
+            let observations = observations_from_lags(&mirror, Some(&forecast));
             let losses = Losses {
                 rows: rows(&mirror, Some(&forecast), &observations, |_| true),
                 ..Losses::default()

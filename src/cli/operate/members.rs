@@ -20,7 +20,7 @@ use super::server::{OperateError, Server, ServerArgs, ensure_accepted, secured};
 
 /// The merged responses.
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
+pub(super) struct MergedDescriptions {
     /// Mirrors, topics and partitions, sorted.
     pub(super) mirrors: Vec<DescribedMirror>,
     /// Processes that did not respond.
@@ -45,7 +45,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn gather(
     args: &ServerArgs,
     mirror: Option<&str>,
-) -> Result<Gathered, OperateError> {
+) -> Result<MergedDescriptions, OperateError> {
     let request = DescribeClusterMirrorsRequest {
         mirror_names: mirror.map(Arc::from).into_iter().collect(),
         ..DescribeClusterMirrorsRequest::default()
@@ -80,7 +80,7 @@ pub(super) async fn gather(
     }
     unresponsive.sort_by(|left, right| left.member.sidecar.cmp(&right.member.sidecar));
 
-    Ok(Gathered {
+    Ok(MergedDescriptions {
         mirrors: merge(name_hosts(responses)),
         unresponsive,
     })
@@ -276,7 +276,7 @@ fn is_more_complete(
 
 /// The mirror of this name, or its error.
 pub(super) fn find_mirror<'g>(
-    gathered: &'g Gathered,
+    gathered: &'g MergedDescriptions,
     mirror: &str,
 ) -> Result<&'g DescribedMirror, OperateError> {
     let what = format!("mirror {mirror}");

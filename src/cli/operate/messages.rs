@@ -57,7 +57,7 @@ const fn explained(code: ErrorCode) -> Option<&'static str> {
 }
 
 /// The explanation of a state. Empty if the name says it all.
-pub(super) const fn of_state(state: PartitionState) -> &'static str {
+pub(super) const fn state_description(state: PartitionState) -> &'static str {
     match state {
         PartitionState::Unknown => "no state has been recorded yet",
         PartitionState::LogTruncation => "comparing source and destination",

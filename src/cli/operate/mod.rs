@@ -86,11 +86,11 @@ pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateE
     let text = if as_json {
         json::mirrors(&summaries)
     } else {
-        let silent_sources = gathered
+        let unreachable_sources = gathered
             .mirrors
             .iter()
-            .filter_map(|mirror| show::silent_source(mirror, UNNAMED_CLUSTERS.source));
-        list::table(&summaries) + &silent_sources.collect::<String>()
+            .filter_map(|mirror| show::unreachable_source_line(mirror, UNNAMED_CLUSTERS.source));
+        list::table(&summaries) + &unreachable_sources.collect::<String>()
     };
     print(&text)?;
     Ok(true)

@@ -15,7 +15,7 @@ use super::topics::TopicArgs;
 
 const NAMED_TOPICS: usize = 5;
 
-pub(super) struct Question<'q> {
+pub(super) struct FailoverPrompt<'q> {
     pub(super) clusters: &'q Clusters,
     pub(super) selected: &'q TopicArgs,
     /// The topics that move, sorted.
@@ -33,7 +33,7 @@ pub(super) struct Question<'q> {
     pub(super) warnings: usize,
 }
 
-impl Question<'_> {
+impl FailoverPrompt<'_> {
     pub(super) fn text(&self) -> String {
         let destination = self.clusters.names().destination;
         let mut lines = vec![
@@ -70,14 +70,14 @@ impl Question<'_> {
     fn contact_line(&self) -> String {
         let source = self.clusters.names().source;
         match self.contact {
-            SourceContact::Answers => {
+            SourceContact::Reachable => {
                 format!("{source} IS STILL REACHABLE, and clients may still be writing to it.")
             }
-            SourceContact::Hindered => format!(
+            SourceContact::Blocked => format!(
                 "{source} IS STILL UP, but authentication, TLS or a quota is blocking truemirror. \
                  Clients may still be writing to it."
             ),
-            SourceContact::Silent => format!("{source} is unreachable."),
+            SourceContact::Unreachable => format!("{source} is unreachable."),
             SourceContact::Unknown => format!(
                 "truemirror cannot tell whether {source} is up. Clients may still be writing to it."
             ),
@@ -90,9 +90,9 @@ impl Question<'_> {
             destination,
         } = self.clusters.names();
         let amount = self.loss.amount();
-        if self.contact == SourceContact::Answers && self.abandons_source {
+        if self.contact == SourceContact::Reachable && self.abandons_source {
             format!("With --abandon-source, you lose {amount}, and all later writes to {source}.")
-        } else if self.contact == SourceContact::Answers {
+        } else if self.contact == SourceContact::Reachable {
             format!(
                 "If {source} went down now, you would lose {amount}. As long as it is reachable, \
                  mirroring catches up before the failover.\n\
@@ -112,19 +112,19 @@ impl Question<'_> {
         let source = self.clusters.names().source;
         let advice = match self.contact {
             _ if self.has_unmirrored_topics => return None,
-            SourceContact::Answers if self.is_switch_refused => {
+            SourceContact::Reachable if self.is_switch_refused => {
                 return Some(
                     "Switching is currently blocked. To see why, run: truemirror status".to_owned(),
                 );
             }
-            SourceContact::Answers => "To avoid data loss, run this instead".to_owned(),
-            SourceContact::Hindered => {
+            SourceContact::Reachable => "To avoid data loss, run this instead".to_owned(),
+            SourceContact::Blocked => {
                 "To avoid data loss, fix the cause and run this instead".to_owned()
             }
             SourceContact::Unknown => {
                 format!("To avoid data loss if {source} is still up, run this instead")
             }
-            SourceContact::Silent => return None,
+            SourceContact::Unreachable => return None,
         };
         Some(format!(
             "{advice}: {}",

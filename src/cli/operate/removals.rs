@@ -103,7 +103,10 @@ impl Previewer {
             described_topics: topics.to_vec(),
             ..self.permit_request()
         };
-        let response = self.server.call_if_known(&self.subject(), &request).await?;
+        let response = self
+            .server
+            .call_if_supported(&self.subject(), &request)
+            .await?;
         Ok(response.unwrap_or_default())
     }
 
@@ -126,7 +129,7 @@ impl Previewer {
         };
         // The listener may have closed the idle connection while the operator was reading.
         let server = Server::connect(&self.listener).await?;
-        server.call_if_known(&self.subject(), &request).await?;
+        server.call_if_supported(&self.subject(), &request).await?;
         Ok(())
     }
 

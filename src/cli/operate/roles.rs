@@ -138,7 +138,7 @@ fn last_command(LastCommand { kind, to, time }: &LastCommand) -> String {
 fn switch(verdict: &Verdict) -> String {
     let severities = verdict.findings.iter().map(Finding::severity_for_switch);
     match severities.min() {
-        Some(Severity::Obstacle) => BLOCKED.to_owned(),
+        Some(Severity::Blocker) => BLOCKED.to_owned(),
         Some(Severity::Wait) => "not ready yet".to_owned(),
         _ if excludes_all_topics(verdict) => "is not possible: no topic is mirrored".to_owned(),
         _ => format!("ready: truemirror switch {}", verdict.flags_for_all()),
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn the_lag_of_an_older_version_is_shown_as_its_loss() {
-        let undecided = Finding::new(Severity::Obstacle, Code::Undecided, "", "");
+        let undecided = Finding::new(Severity::Blocker, Code::Undecided, "", "");
         for (lag, findings, words) in [
             (
                 Some(7),
@@ -254,8 +254,8 @@ mod tests {
         }
     }
 
-    fn obstruct(verdict: &mut Verdict, code: Code) {
-        verdict.findings = vec![Finding::new(Severity::Obstacle, code, "", "")];
+    fn add_blocker(verdict: &mut Verdict, code: Code) {
+        verdict.findings = vec![Finding::new(Severity::Blocker, code, "", "")];
     }
 
     #[test]
@@ -286,17 +286,17 @@ mod tests {
                 "on eu may be stale: run this command there to check them",
             ),
             (
-                |pair| obstruct(pair, Code::NoProcess),
+                |pair| add_blocker(pair, Code::NoProcess),
                 "Failover  requires truemirror to be running at eu",
             ),
             (
-                |pair| obstruct(pair, Code::TopicPaused),
+                |pair| add_blocker(pair, Code::TopicPaused),
                 "on eu may be stale: not all topics are being mirrored",
             ),
             (
                 |pair| {
                     pair.source.active_topics = 0;
-                    obstruct(pair, Code::ClusterSilent);
+                    add_blocker(pair, Code::ClusterSilent);
                 },
                 "Active    unknown\nClusters  eu and us\n",
             ),

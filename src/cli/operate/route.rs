@@ -51,10 +51,10 @@ impl Route {
         };
         let other_site = config.load_other_site(path).and_then(Result::ok);
 
-        let has_login = config.peers != Security::default();
-        let login_file = match &given.command_config {
+        let has_credentials = config.peers != Security::default();
+        let credentials_file = match &given.command_config {
             Some(file) => Some(file),
-            None => has_login.then_some(path),
+            None => has_credentials.then_some(path),
         };
 
         let mut listeners = Vec::new();
@@ -69,7 +69,7 @@ impl Route {
             };
             listeners.push(ServerArgs {
                 server,
-                command_config: login_file.cloned(),
+                command_config: credentials_file.cloned(),
                 ..given.clone()
             });
         }

@@ -94,7 +94,7 @@ fn connect_failure(server: &Address, error: &ConnectError) -> String {
 }
 
 fn refusal_advice(code: ErrorCode) -> &'static str {
-    if code.is_of_coordinator() {
+    if code.is_coordinator_error() {
         "\nTry again. If the site has other processes, select one with --server HOST:PORT"
     } else if code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
         "\nNothing was changed. Provide an operator's credentials with --command-config FILE"
@@ -340,7 +340,7 @@ impl Server {
             }
 
             let is_too_late_to_retry = || Instant::now() + RETRY_PAUSE >= deadline;
-            if !response.error_code().is_of_coordinator() || is_too_late_to_retry() {
+            if !response.error_code().is_coordinator_error() || is_too_late_to_retry() {
                 return Ok(response);
             }
             sleep(RETRY_PAUSE).await;
@@ -349,7 +349,7 @@ impl Server {
 
     /// Sends a request that older versions do not support, and returns `None` for such a process.
     /// Fails if the process rejects the request. `what` names the command or the mirror.
-    pub(super) async fn call_if_known<R: MirrorRequest>(
+    pub(super) async fn call_if_supported<R: MirrorRequest>(
         &self,
         what: &str,
         request: &R,
@@ -369,13 +369,13 @@ impl Server {
         Ok(Some(response))
     }
 
-    /// Like [`Self::call_if_known`], but fails if the process does not support the request.
-    pub(super) async fn call_of_new_version<R: MirrorRequest<Response: MirrorResponse>>(
+    /// Like [`Self::call_if_supported`], but fails if the process does not support the request.
+    pub(super) async fn call_or_require_upgrade<R: MirrorRequest<Response: MirrorResponse>>(
         &self,
         what: &str,
         request: &R,
     ) -> Result<R::Response, OperateError> {
-        self.call_if_known(what, request)
+        self.call_if_supported(what, request)
             .await?
             .ok_or_else(|| OperateError::Refused {
                 what: what.to_owned(),

@@ -19,8 +19,8 @@ use truemirror_wire::mirror_rpc::{
 use truemirror_wire::reason_text;
 
 use super::arguments::DescribeFlags;
-use super::members::{Gathered, Unresponsive};
-use super::messages::{of_state, refusal};
+use super::members::{MergedDescriptions, Unresponsive};
+use super::messages::{refusal, state_description};
 
 /// The value of `retry_attempt` for a FAILED partition that only `recover` retries.
 const NOT_RETRYABLE: i16 = -1;
@@ -35,7 +35,7 @@ pub(super) struct Row<'g> {
 
 /// The partitions of the selected topics, in the order of their names.
 pub(super) fn rows(
-    gathered: &Gathered,
+    gathered: &MergedDescriptions,
     only_failed: bool,
     is_selected: impl Fn(&str) -> bool,
 ) -> Vec<Row<'_>> {
@@ -91,7 +91,7 @@ pub(super) fn desired_state_name(desired_state: i8) -> Option<&'static str> {
 
 /// The input for the output of `describe`.
 pub(super) struct Description<'d> {
-    pub(super) gathered: &'d Gathered,
+    pub(super) gathered: &'d MergedDescriptions,
     pub(super) rows: &'d [Row<'d>],
     /// The readiness report of each mirror. Empty if the process provided none.
     pub(super) verdicts: &'d [Verdict],
@@ -227,7 +227,9 @@ impl Description<'_> {
                     "mirror {name}: {}\n",
                     refusal(mirror.error_code, message)
                 ));
-            } else if let Some(line) = silent_source(mirror, self.cluster_names(mirror).source) {
+            } else if let Some(line) =
+                unreachable_source_line(mirror, self.cluster_names(mirror).source)
+            {
                 out.push_str(&line);
             } else if let Some(message) = message {
                 out.push_str(&format!("mirror {name}: {message}\n"));
@@ -343,7 +345,7 @@ fn repair_of(row: &Row<'_>) -> Option<Reason> {
 /// The REASON column. For an automatic repair, only `--failed` shows the difference that caused it.
 fn reason(row: &Row<'_>) -> String {
     match repair_of(row) {
-        Some(repair) if repair.is_repaired_unaided() => {
+        Some(repair) if repair.is_repaired_automatically() => {
             return "the repair runs automatically".to_owned();
         }
         Some(repair) => return reason_text::reword(&reason_text::encode(&repair)),
@@ -354,7 +356,7 @@ fn reason(row: &Row<'_>) -> String {
     let state = state_of(partition);
     let message = partition.error_message.as_deref();
     let mut parts = vec![reason_text::reword(
-        message.unwrap_or_else(|| of_state(state)),
+        message.unwrap_or_else(|| state_description(state)),
     )];
 
     if state == PartitionState::Failed {
@@ -487,7 +489,7 @@ pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
 }
 
 /// The line for a mirror whose source no process can reach.
-pub(super) fn silent_source(mirror: &DescribedMirror, source: &str) -> Option<String> {
+pub(super) fn unreachable_source_line(mirror: &DescribedMirror, source: &str) -> Option<String> {
     if mirror.source_reachable || !mirror.error_code.is_none() {
         return None;
     }

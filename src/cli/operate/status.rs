@@ -176,11 +176,11 @@ impl Status {
     }
 
     fn exit_code(&self) -> u8 {
-        let is_task = |finding: &&Finding| finding.severity <= Severity::Task;
+        let is_task = |finding: &&Finding| finding.severity <= Severity::ActionNeeded;
         if !self.ready {
             exit::FAILED
         } else if self.findings().iter().any(is_task) {
-            exit::HAS_TASKS
+            exit::ACTION_NEEDED
         } else {
             exit::DONE
         }
@@ -263,9 +263,9 @@ fn finding_row(finding: &Finding) -> String {
     let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
     let text = format!("{fact} [{}]\n{details}", finding.code);
     let label = match finding.severity {
-        Severity::Obstacle => "BLOCKER",
+        Severity::Blocker => "BLOCKER",
         Severity::Wait => "WAITING",
-        Severity::Task => "ACTION",
+        Severity::ActionNeeded => "ACTION",
         Severity::Note => "NOTE",
     };
     labelled(label, &text)
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn findings_with_the_same_remedy_share_one_paragraph() {
         let findings = [
-            Finding::new(Severity::Obstacle, Code::NoProcess, "a\nb", "start"),
+            Finding::new(Severity::Blocker, Code::NoProcess, "a\nb", "start"),
             Finding::new(Severity::Wait, Code::NotCopied, "c", "start"),
         ];
         let lines = [
@@ -294,9 +294,9 @@ mod tests {
     fn the_worst_finding_sets_the_exit_code_and_the_output_fits_on_one_screen() {
         for (severity, code, words) in [
             (Severity::Note, 0, "ready: truemirror switch"),
-            (Severity::Task, 4, "ready: truemirror switch"),
+            (Severity::ActionNeeded, 4, "ready: truemirror switch"),
             (Severity::Wait, 1, "not ready yet"),
-            (Severity::Obstacle, 1, "blocked"),
+            (Severity::Blocker, 1, "blocked"),
         ] {
             let findings = vec![Finding::new(severity, Code::RescueTopic, "text", "remedy"); 2_000];
             let status = Status::new(

@@ -18,7 +18,7 @@ use super::arguments::StopFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
 use super::consent::Consent;
 use super::console::{Output, eprint, print};
-use super::findings::Haste;
+use super::findings::VerdictUrgency;
 use super::outside_positions::SignSearch;
 use super::server::{OperateError, Server, ServerArgs};
 use super::stop_preview::{Approved, Preview};
@@ -45,7 +45,7 @@ struct Stopping {
     /// The topics that were still mirroring or paused until this command.
     ended_copies: Vec<Arc<str>>,
     /// Whether the source was unreachable before the stop.
-    was_source_silent: bool,
+    was_source_unreachable: bool,
     /// Whether the destination was already active for all topics before this command.
     is_needless: bool,
 }
@@ -53,8 +53,8 @@ struct Stopping {
 impl Stopping {
     /// Warns if the source was unreachable. Used when there is no recorded result, which would say
     /// so itself.
-    fn warn_of_silent_source(&self, names: BySide<&str>) -> Result<(), OperateError> {
-        if self.was_source_silent {
+    fn warn_if_source_unreachable(&self, names: BySide<&str>) -> Result<(), OperateError> {
+        if self.was_source_unreachable {
             eprint(&dead_source_warning(names))?;
         }
         Ok(())
@@ -101,16 +101,16 @@ async fn stop_and_report(
     flags: &StopFlags,
     search: &SignSearch,
 ) -> Result<u8, OperateError> {
-    let haste = if flags.limits.has_limit() {
-        Haste::Thorough
+    let urgency = if flags.limits.has_limit() {
+        VerdictUrgency::Thorough
     } else {
-        Haste::Urgent
+        VerdictUrgency::Urgent
     };
-    let verdict = command.request_verdict(haste).await;
+    let verdict = command.request_verdict(urgency).await;
     eprint(&findings::warnings(&verdict.losses))?;
 
     if command.dry_run {
-        return Box::pin(command.rehearse(flags, &verdict)).await;
+        return Box::pin(command.run_dry_run(flags, &verdict)).await;
     }
 
     let consent = Consent::unless(flags.yes);
@@ -128,22 +128,22 @@ async fn stop_and_report(
     if flags.wait {
         end = Box::pin(command.wait(&stopping, flags, search)).await?;
     } else if !stopping.topics.is_empty() {
-        stopping.warn_of_silent_source(names)?;
+        stopping.warn_if_source_unreachable(names)?;
         eprint(&search.positions(&stopping.topics).text(&[]))?;
-        eprint(&command.unawaited_text(flags))?;
+        eprint(&command.no_wait_text(flags))?;
     }
 
     if verdict.losses.iter().any(|loss| !loss.topics.is_empty()) {
         let text = if flags.wait {
-            findings::warnings(&command.request_verdict(Haste::Urgent).await.losses)
+            findings::warnings(&command.request_verdict(VerdictUrgency::Urgent).await.losses)
         } else {
             LEFT_BEHIND.to_owned()
         };
         eprint(&text)?;
-    } else if flags.wait && !(flags.yes && stopping.was_source_silent) {
+    } else if flags.wait && !(flags.yes && stopping.was_source_unreachable) {
         // Consumer offsets may have moved past the mirrored records since the first verdict, unless
         // the source was already down then.
-        let mut losses = command.request_verdict(Haste::Urgent).await.losses;
+        let mut losses = command.request_verdict(VerdictUrgency::Urgent).await.losses;
         losses.retain(|loss| loss.is(Code::CommitsAhead));
         eprint(&findings::warnings(&losses))?;
     }
@@ -157,18 +157,22 @@ async fn stop_and_report(
 }
 
 impl TopicCommand<'_> {
-    async fn request_verdict(&self, haste: Haste) -> StopVerdict {
-        Box::pin(findings::of_stop(
+    async fn request_verdict(&self, urgency: VerdictUrgency) -> StopVerdict {
+        Box::pin(findings::request_stop_verdict(
             self.server,
             self.mirror,
             &self.selection,
-            haste,
+            urgency,
         ))
         .await
     }
 
     /// The dry run. Returns the exit code.
-    async fn rehearse(&self, flags: &StopFlags, verdict: &StopVerdict) -> Result<u8, OperateError> {
+    async fn run_dry_run(
+        &self,
+        flags: &StopFlags,
+        verdict: &StopVerdict,
+    ) -> Result<u8, OperateError> {
         let (resolved, described) = self.resolve().await?;
         let outcome = self.send_stop(&resolved).await?;
         if !self.print_stop(&outcome)? || !self.confirms_epochs(&outcome)? {
@@ -203,7 +207,7 @@ impl TopicCommand<'_> {
         let all_accepted = if is_needless {
             let count = outcome.topics.len() + resolved.left_out.len();
             self.output.say(&self.clusters.nothing_to_do(count))?;
-            if self.clusters.is_other_site_silent() {
+            if self.clusters.is_other_site_unreachable() {
                 self.output.say("The failover has been recorded.\n")?;
             }
             true
@@ -223,12 +227,12 @@ impl TopicCommand<'_> {
             .filter(|topic| copied_states.contains(&topic.desired_state))
             .filter_map(|topic| accepted.get(&topic.topic_name).cloned())
             .collect();
-        let is_source_silent = described.is_some_and(|mirror| !mirror.source_reachable);
+        let is_source_unreachable = described.is_some_and(|mirror| !mirror.source_reachable);
 
         Ok(Stopping {
             all_accepted,
             is_needless,
-            was_source_silent: is_source_silent && !accepted.is_empty(),
+            was_source_unreachable: is_source_unreachable && !accepted.is_empty(),
             topics: resolved.left_out.into_iter().chain(accepted).collect(),
             ended_copies,
         })
@@ -299,7 +303,7 @@ impl TopicCommand<'_> {
         let what = format!("mirror {}", self.mirror);
         let server = Server::connect(self.server).await?;
 
-        match server.call_if_known(&what, &request).await? {
+        match server.call_if_supported(&what, &request).await? {
             Some(_) => Ok(()),
             None => Err(OperateError::Refused {
                 what,
@@ -325,7 +329,7 @@ impl TopicCommand<'_> {
     }
 
     /// The final message of a command that does not wait.
-    fn unawaited_text(&self, flags: &StopFlags) -> String {
+    fn no_wait_text(&self, flags: &StopFlags) -> String {
         let BySide {
             source,
             destination,
@@ -364,14 +368,14 @@ impl TopicCommand<'_> {
             }
             results = Results::request(self.server, self.mirror, topics).await;
             results.expect(&stopping.ended_copies);
-            if clusters.is_other_site_silent() {
-                results.distrust_earlier(&stopping.ended_copies);
+            if clusters.is_other_site_unreachable() {
+                results.mark_earlier_results_outdated(&stopping.ended_copies);
             }
             self.output.say(&results.summary(clusters))?;
             eprint(&results.warnings(names))?;
         }
         if results.source().is_none() {
-            stopping.warn_of_silent_source(names)?;
+            stopping.warn_if_source_unreachable(names)?;
         }
 
         // A repeated command prints the advice again, because the first one may have been killed.
@@ -387,7 +391,7 @@ impl TopicCommand<'_> {
 
         let (exit_code, last_lines) = if !is_writable {
             (exit::FAILED, String::new())
-        } else if let Some(text) = results.owed_above(flags.limits.max_loss, names) {
+        } else if let Some(text) = results.missing_records_above(flags.limits.max_loss, names) {
             let advice = clusters.restart_advice();
             eprint(&format!("{}{text} {advice}\n", clusters.prefix()))?;
             (exit::INCOMPLETE, clusters.address())

@@ -17,15 +17,15 @@ use super::change::TopicCommand;
 use super::consent::Consent;
 use super::console::{eprint, print};
 use super::epochs;
-use super::forecast::{self, Extent, Forecast, Losses, halted};
-use super::question::Question;
+use super::forecast::{self, Forecast, ForecastScope, Losses, halted};
+use super::question::FailoverPrompt;
 use super::server::OperateError;
 use super::topics::Resolved;
 use super::writable::is_becoming_writable;
 
 /// The timeout for a forecast that is only informative, as with `--yes` and no limits. It is short
 /// because clients are waiting.
-const HURRIED_TIMEOUT: Duration = Duration::from_secs(1);
+const QUICK_FORECAST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The topics of a failover that has been approved.
 pub(super) struct Approved {
@@ -59,13 +59,13 @@ impl<'p> Preview<'p> {
         let is_hurried = flags.yes && !command.dry_run && !flags.limits.has_limit();
         let forecast = if is_hurried {
             let extent = match verdict.contact {
-                SourceContact::Answers => Extent::Records,
-                _ => Extent::Ages,
+                SourceContact::Reachable => ForecastScope::Records,
+                _ => ForecastScope::Ages,
             };
-            let fetched = timeout(HURRIED_TIMEOUT, fetch(extent)).await;
+            let fetched = timeout(QUICK_FORECAST_TIMEOUT, fetch(extent)).await;
             fetched.unwrap_or_else(|_| Err("--yes does not wait for it".to_owned()))
         } else {
-            fetch(Extent::Records).await
+            fetch(ForecastScope::Records).await
         };
         Self {
             command,
@@ -161,7 +161,7 @@ impl<'p> Preview<'p> {
         if !topics.is_empty() {
             eprint(&self.question(&topics, described.as_ref()))?;
             consent.obtain(&act)?;
-        } else if command.clusters.is_other_site_silent() {
+        } else if command.clusters.is_other_site_unreachable() {
             eprint(&format!(
                 "This command records a new failover, so that {} keeps its records when {} comes \
                  back.\n",
@@ -185,7 +185,7 @@ impl<'p> Preview<'p> {
     /// a slow source than the readiness check does.
     fn contact(&self) -> SourceContact {
         if self.forecast.as_ref().is_ok_and(Forecast::is_listed) {
-            SourceContact::Answers
+            SourceContact::Reachable
         } else {
             self.verdict.contact
         }
@@ -231,7 +231,7 @@ impl<'p> Preview<'p> {
         let unknown = Loss::unknown(Unknown::Unreported);
         let counted = self.losses().map_or(unknown, |losses| losses.total());
         // If the source has not responded, an empty forecast proves nothing.
-        let is_unproven = counted == Loss::NONE && self.contact() != SourceContact::Answers;
+        let is_unproven = counted == Loss::NONE && self.contact() != SourceContact::Reachable;
         let loss = if is_unproven {
             [counted, unknown].into_iter().sum()
         } else {
@@ -239,7 +239,7 @@ impl<'p> Preview<'p> {
         };
 
         let warnings = self.warnings(described);
-        let question = Question {
+        let question = FailoverPrompt {
             clusters: self.command.clusters,
             selected: &self.flags.change.topics,
             topics,

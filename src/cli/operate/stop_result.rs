@@ -39,7 +39,7 @@ pub(super) struct Results {
     topics: BTreeMap<Arc<str>, StopResult>,
     /// Why the result is missing for topics that should have one.
     error: Option<String>,
-    /// See [`Self::distrust_earlier`].
+    /// See [`Self::mark_earlier_results_outdated`].
     may_be_outdated: bool,
     config_mismatches: BTreeMap<Arc<str>, Vec<ConfigMismatch>>,
     /// For each topic, why its leader epochs were not raised.
@@ -111,7 +111,7 @@ impl Results {
             mirror_name: mirror.into(),
         };
         let server = Server::connect(listener).await?;
-        let Some(response) = server.call_if_known("result", &request).await? else {
+        let Some(response) = server.call_if_supported("result", &request).await? else {
             return Ok(None);
         };
 
@@ -142,7 +142,7 @@ impl Results {
     /// For a pair whose other site is unreachable. That site may have become active since an
     /// earlier failover, so only the results for the topics that this command has `ended` bound the
     /// loss.
-    pub(super) fn distrust_earlier(&mut self, ended: &[Arc<str>]) {
+    pub(super) fn mark_earlier_results_outdated(&mut self, ended: &[Arc<str>]) {
         let ended: BTreeSet<_> = ended.iter().collect();
         self.may_be_outdated = self.topics.keys().any(|topic| !ended.contains(topic));
     }
@@ -193,14 +193,14 @@ impl Results {
         let names = clusters.names();
         let contact = match self.source() {
             Some(SourceAtEnd::Listed) => "was reachable",
-            Some(SourceAtEnd::Hindered) => "is up, but truemirror cannot read from it",
-            Some(SourceAtEnd::Silent) => "was unreachable",
+            Some(SourceAtEnd::Blocked) => "is up, but truemirror cannot read from it",
+            Some(SourceAtEnd::Unreachable) => "was unreachable",
             None => return String::new(),
         };
 
         let loss = self.loss();
-        let is_explained = self.source() == Some(SourceAtEnd::Silent)
-            && loss.why_unknown() == Some(Unknown::SourceSilent);
+        let is_explained = self.source() == Some(SourceAtEnd::Unreachable)
+            && loss.why_unknown() == Some(Unknown::SourceUnresponsive);
         let left = if is_explained {
             loss.amount()
         } else {
@@ -214,9 +214,9 @@ impl Results {
 
         let mut worst: Vec<_> = self.partitions().collect();
         worst.retain(|partition| {
-            partition.stopped.falls_short() && has_own_facts(partition.stopped)
+            partition.stopped.may_be_missing_records() && has_own_facts(partition.stopped)
         });
-        worst.sort_by_key(|partition| Reverse(partition.stopped.gravity()));
+        worst.sort_by_key(|partition| Reverse(partition.stopped.loss_rank()));
         lines.extend(worst.iter().take(NAMED_PARTITIONS).map(partition_line));
         if let more @ 1.. = worst.len().saturating_sub(NAMED_PARTITIONS) {
             let more = counted(more, "more partition");
@@ -245,8 +245,11 @@ impl Results {
             text.push_str(&format!("WARNING: {warning}\n"));
         }
 
-        let short_topics = self.topics.values().filter(|result| result.falls_short());
-        if self.source() == Some(SourceAtEnd::Silent) {
+        let short_topics = self
+            .topics
+            .values()
+            .filter(|result| result.may_be_missing_records());
+        if self.source() == Some(SourceAtEnd::Unreachable) {
             text.push_str(&dead_source_warning(names));
         } else if let count @ 1.. = short_topics.count() {
             text.push_str(&format!(
@@ -275,12 +278,19 @@ impl Results {
 
     /// A message if the failover is incomplete: a reachable source has more than `max_loss` records
     /// below its last stable offset that were not mirrored.
-    pub(super) fn owed_above(&self, max_loss: Option<u64>, names: BySide<&str>) -> Option<String> {
+    pub(super) fn missing_records_above(
+        &self,
+        max_loss: Option<u64>,
+        names: BySide<&str>,
+    ) -> Option<String> {
         let BySide {
             source,
             destination,
         } = names;
-        let owed = self.topics.values().map(StopResult::owed_records);
+        let owed = self
+            .topics
+            .values()
+            .map(StopResult::avoidably_missing_records);
         let owed = Count::up_to(owed.fold(0, i64::saturating_add));
         (!owed.is_within(max_loss.unwrap_or(0))).then(|| {
             format!(
@@ -313,7 +323,9 @@ impl Results {
         ResultJson {
             mirror,
             writable,
-            source_answered: self.source().map(|source| source != SourceAtEnd::Silent),
+            source_answered: self
+                .source()
+                .map(|source| source != SourceAtEnd::Unreachable),
             loss: self.loss().into(),
             partitions: partitions.collect(),
             outside_positions,
@@ -339,7 +351,7 @@ pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
 
 /// False if all that is known is that the source was unreachable, which the summary says once.
 fn has_own_facts(stopped: &StoppedPartition) -> bool {
-    stopped.ending != Ending::SourceSilent
+    stopped.ending != Ending::SourceUnresponsive
         || stopped.least_records > 0
         || stopped.most_records.is_some()
         || stopped.open_transactions > 0
@@ -364,7 +376,7 @@ fn partition_line(partition: &NamedPartition<'_>) -> String {
         Ending::GivenUp => "; see the truemirror log for the cause",
         Ending::Unreported => "; its process has not reported a result",
         Ending::Uncopied => "; it was not being mirrored",
-        Ending::CaughtUp | Ending::SourceSilent => "",
+        Ending::CaughtUp | Ending::SourceUnresponsive => "",
     });
     if let Ok(count @ 1..) = usize::try_from(stopped.open_transactions) {
         let transactions = counted(count, "open transaction");
@@ -381,7 +393,7 @@ fn partition_line(partition: &NamedPartition<'_>) -> String {
 const fn ending_name(ending: Ending) -> &'static str {
     match ending {
         Ending::CaughtUp => "caught-up",
-        Ending::SourceSilent => "source-silent",
+        Ending::SourceUnresponsive => "source-silent",
         Ending::GivenUp => "given-up",
         Ending::Halted => "paused-or-failed",
         Ending::Unreported => "unreported",
@@ -441,17 +453,17 @@ mod tests {
         let given_up = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
         for (max_loss, is_incomplete) in [(None, true), (Some(39), true), (Some(40), false)] {
             assert_eq!(
-                given_up.owed_above(max_loss, NAMES).is_some(),
+                given_up.missing_records_above(max_loss, NAMES).is_some(),
                 is_incomplete,
                 "{max_loss:?}"
             );
         }
 
         let dead = results(
-            SourceAtEnd::Silent,
-            vec![StoppedPartition::at(100, Ending::SourceSilent)],
+            SourceAtEnd::Unreachable,
+            vec![StoppedPartition::at(100, Ending::SourceUnresponsive)],
         );
-        assert_eq!(dead.owed_above(None, NAMES), None);
+        assert_eq!(dead.missing_records_above(None, NAMES), None);
         assert!(
             dead.warnings(NAMES)
                 .starts_with("WARNING: do not wipe the disks on eu")
@@ -462,7 +474,7 @@ mod tests {
     fn an_earlier_result_does_not_bound_the_loss_if_the_other_site_is_unreachable() {
         for (ended, most_records) in [(vec!["orders".into()], Some(40)), (Vec::new(), None)] {
             let mut results = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
-            results.distrust_earlier(&ended);
+            results.mark_earlier_results_outdated(&ended);
             assert_eq!(results.loss().records().most, most_records);
         }
     }

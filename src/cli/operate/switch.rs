@@ -57,7 +57,8 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 
     let mut ended_at = None;
     loop {
-        let verdict = findings::of_switch(command.server, command.mirror, &command.selection);
+        let verdict =
+            findings::request_switch_verdict(command.server, command.mirror, &command.selection);
         let verdict = Box::pin(verdict).await;
         let mut verdict = verdict.map_err(|error| command.consent.refusal(error))?;
         if flags.ignore_rights {
@@ -232,7 +233,7 @@ impl SwitchCommand<'_> {
     /// Prints the findings. Returns false if one of them is a blocker.
     fn accepts_findings(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
         let findings = verdict.findings.iter().cloned();
-        let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_obstacle);
+        let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_blocker);
         let (waits, warnings): (Vec<_>, Vec<_>) =
             others.into_iter().partition(Finding::is_awaited_by_switch);
         eprint(&findings::warnings_and_notes(warnings))?;
@@ -402,7 +403,7 @@ impl SwitchCommand<'_> {
         let server = Server::connect(&listener).await?;
 
         let what = format!("mirror {}", self.mirror);
-        let result = match server.call_if_known(&what, &request).await? {
+        let result = match server.call_if_supported(&what, &request).await? {
             Some(response) => response.switch,
             None => send_as_stop(&server, &what, request).await?,
         };

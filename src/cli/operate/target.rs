@@ -134,7 +134,7 @@ async fn choose_mirror(
     let mirror = verdict.mirror.clone();
 
     if let Some(responder) = responder
-        && is_in_doubt(&verdict, &responder.report)
+        && is_direction_uncertain(&verdict, &responder.report)
     {
         for timeout in [SEARCH_TIMEOUT, CLUSTER_TIMEOUT] {
             let request = Depth::Contact.request(Some(&mirror), timeout);
@@ -145,7 +145,7 @@ async fn choose_mirror(
 
             // A destination that is merely slow must not lead to the advice to fail over in the
             // other direction, so it gets a second attempt with a longer timeout.
-            if !(choice.moves_clients() && is_only_destination_silent(&verdict)) {
+            if !(choice.moves_clients() && is_only_destination_unreachable(&verdict)) {
                 break;
             }
         }
@@ -157,11 +157,11 @@ async fn choose_mirror(
     Ok(verdict)
 }
 
-fn is_in_doubt(verdict: &Verdict, report: &Report) -> bool {
+fn is_direction_uncertain(verdict: &Verdict, report: &Report) -> bool {
     !verdict.is_local || (verdict.pair.is_some() && (verdict.stands_by() || report.is_impaired))
 }
 
-fn is_only_destination_silent(verdict: &Verdict) -> bool {
+fn is_only_destination_unreachable(verdict: &Verdict) -> bool {
     verdict.source.answers == Some(true) && verdict.destination.answers == Some(false)
 }
 
@@ -210,15 +210,15 @@ fn only_match(
 /// For a pair: fails if the clients would move to an unreachable cluster, and warns if an
 /// unreachable source may have become active in the meantime.
 fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), OperateError> {
-    let is_way_back = |other: &&Verdict| Some(&other.mirror) == verdict.pair.as_ref();
-    let Some(way_back) = verdicts.iter().find(is_way_back) else {
+    let is_reverse_mirror = |other: &&Verdict| Some(&other.mirror) == verdict.pair.as_ref();
+    let Some(reverse_mirror) = verdicts.iter().find(is_reverse_mirror) else {
         return Ok(());
     };
     let from = &verdict.source.name;
     let to = &verdict.destination.name;
-    let flags = way_back.flags_for_all();
+    let flags = reverse_mirror.flags_for_all();
 
-    if is_only_destination_silent(verdict) {
+    if is_only_destination_unreachable(verdict) {
         let are_clients_at_source =
             verdict.source.active_topics > 0 && verdict.destination.active_topics == 0;
         let text = if are_clients_at_source {

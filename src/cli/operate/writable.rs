@@ -39,14 +39,14 @@ struct Delay {
 }
 
 impl Delay {
-    fn of_process(cause: String) -> Self {
+    fn from_process(cause: String) -> Self {
         Self {
             causes: vec![cause],
             awaits_source: false,
         }
     }
 
-    fn of_topics(
+    fn from_topics(
         mirror: &DescribedMirror,
         names: &BTreeSet<Arc<str>>,
         source: &str,
@@ -136,7 +136,7 @@ impl WritableWait<'_> {
             let delay = match self.request_delay().await {
                 Ok(None) => return Ok(true),
                 Ok(Some(delay)) => delay,
-                Err(error) => Delay::of_process(error.first_line()),
+                Err(error) => Delay::from_process(error.first_line()),
             };
 
             let waited = started_at.elapsed();
@@ -175,7 +175,7 @@ impl WritableWait<'_> {
             let gathered = gather(server, Some(mirror)).await?;
             let described = find_mirror(&gathered, mirror)?;
             let source = self.clusters.names().source;
-            Ok::<_, OperateError>(Delay::of_topics(described, &self.topics, source))
+            Ok::<_, OperateError>(Delay::from_topics(described, &self.topics, source))
         };
         if let Some(delay) = describe().await? {
             return Ok(Some(delay));
@@ -187,7 +187,7 @@ impl WritableWait<'_> {
         let report = request_report(server, &request, server.timeout).await?;
         if report.is_loading {
             let cause = "the process is still reading the state topic";
-            return Ok(Some(Delay::of_process(cause.to_owned())));
+            return Ok(Some(Delay::from_process(cause.to_owned())));
         }
         describe().await
     }

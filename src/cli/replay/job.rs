@@ -8,20 +8,22 @@ use std::sync::Arc;
 use indicatif::HumanCount;
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::error_chain::chain;
-use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic, Unwritable};
-use truemirror_rescue::replay::{Place, Progress, Replay, ReplayError, ReplaySummary, Route};
+use truemirror_rescue::replay::clusters::{Clusters, ClustersError, ListedRescueTopic, Unwritable};
+use truemirror_rescue::replay::{
+    ClusterTopic, Progress, Replay, ReplayError, ReplaySummary, Route,
+};
 
-use super::report::{Ending, raced_line};
+use super::report::{Ending, concurrent_write_line};
 use crate::progress::{ProgressText, with_progress};
 
 /// A selected rescue topic.
 pub(super) struct Job<'c> {
     pub(super) config: &'c Config,
     pub(super) mirror: &'c Mirror,
-    pub(super) rescue: RescueTopic,
+    pub(super) rescue: ListedRescueTopic,
     /// The other rescue topics of the same topic that had not been replayed when the command
     /// started.
-    pub(super) unfinished_siblings: Vec<Place>,
+    pub(super) unfinished_siblings: Vec<ClusterTopic>,
     /// The replay to run, or the outcome if it is skipped or impossible.
     pub(super) replay: Result<Replay, Ending>,
 }
@@ -90,7 +92,7 @@ impl Job<'_> {
         // kill could prevent it, and no later run finds these keys once the rescue topic is
         // complete.
         for raced in &outcome.raced_keys {
-            let line = raced_line(raced);
+            let line = concurrent_write_line(raced);
             writeln!(io::stderr(), "{}: {line}", replay.route.target.topic)
                 .map_err(JobError::Output)?;
         }
@@ -110,7 +112,8 @@ impl Job<'_> {
             return Err(JobError::TargetChanged(Arc::clone(&route.target.site.name)));
         }
 
-        let was_known = |place: &Place| route.rescue_topics.iter().any(|old| old.is_same(place));
+        let was_known =
+            |place: &ClusterTopic| route.rescue_topics.iter().any(|old| old.is_same(place));
         if !current.rescue_topics.iter().all(was_known) {
             return Err(JobError::RescueTopicsChanged);
         }
@@ -124,7 +127,7 @@ impl Job<'_> {
 }
 
 fn progress_text(name: &str, progress: &Progress) -> ProgressText {
-    let beside_bar = format!(
+    let bar_text = format!(
         "{} records: {} read, {} done",
         HumanCount(progress.records()),
         HumanCount(progress.surveyed()),
@@ -133,7 +136,7 @@ fn progress_text(name: &str, progress: &Progress) -> ProgressText {
     ProgressText {
         done: progress.surveyed().saturating_add(progress.handled()),
         total: progress.records().saturating_mul(2),
-        line: format!("{name}: {beside_bar}"),
-        beside_bar,
+        line: format!("{name}: {bar_text}"),
+        bar_text,
     }
 }

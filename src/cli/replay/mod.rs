@@ -18,9 +18,11 @@ use truemirror_config::{Config, Mirror};
 use truemirror_domain::names::abridged;
 use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
 use truemirror_preflight::mirrors::{UnknownMirror, selected};
-use truemirror_rescue::replay::clusters::{Clusters, ClustersError, RescueTopic, late_offsets};
+use truemirror_rescue::replay::clusters::{
+    Clusters, ClustersError, ListedRescueTopic, late_offsets,
+};
 use truemirror_rescue::replay::{
-    Journal, OnDoubt, Reach, Replay, ReplayError, ReplaySummary, Sibling,
+    Journal, OnWarning, ReadUpTo, Replay, ReplayError, ReplaySummary, Sibling,
 };
 use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_terminal::selection::Selection;
@@ -208,7 +210,7 @@ async fn add_jobs<'c>(
     let mut journal = Journal::default();
     if !rescue_topics.is_empty() {
         for (_, site) in clusters.sites().iter() {
-            journal.read_at(site, Reach::Decided).await?;
+            journal.read_at(site, ReadUpTo::Decided).await?;
         }
     }
 
@@ -272,10 +274,10 @@ async fn add_jobs<'c>(
             kept_from: clusters.kept_from(rescue),
             stops: clusters.stops(rescue),
             journal_replicas: config.state.replication_factor,
-            on_doubt: if args.risk_old_values {
-                OnDoubt::Send
+            on_warning: if args.risk_old_values {
+                OnWarning::Send
             } else {
-                OnDoubt::Refuse
+                OnWarning::Refuse
             },
         });
         jobs.push(Job {
@@ -290,7 +292,7 @@ async fn add_jobs<'c>(
 }
 
 async fn handled(
-    rescue: &RescueTopic,
+    rescue: &ListedRescueTopic,
     is_only_one: bool,
     clusters: &Clusters<'_>,
     journal: &Journal,
@@ -317,7 +319,7 @@ async fn handled(
     )
 }
 
-fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy> {
+fn selected_by(selection: &Selection, rescue: &ListedRescueTopic) -> Option<SelectedBy> {
     let own_name = &rescue.place.topic;
     if selection.name_set.contains(own_name) {
         return Some(SelectedBy::OwnName);
@@ -332,13 +334,17 @@ fn selected_by(selection: &Selection, rescue: &RescueTopic) -> Option<SelectedBy
 
 /// Only rescue topics on the same cluster count. An identical record in a rescue topic on the other
 /// cluster was replayed to its old offset and lost again, so it must be sent again.
-fn are_of_same_topic(one: &RescueTopic, other: &RescueTopic) -> bool {
+fn are_of_same_topic(one: &ListedRescueTopic, other: &ListedRescueTopic) -> bool {
     one.topic == other.topic && one.side == other.side && !one.place.is_same(&other.place)
 }
 
 /// A rescue topic with the old records of a recreated topic has no siblings, because its offsets
 /// are unrelated to those of the other rescue topics.
-fn are_siblings(one: &RescueTopic, other: &RescueTopic, clusters: &Clusters<'_>) -> bool {
+fn are_siblings(
+    one: &ListedRescueTopic,
+    other: &ListedRescueTopic,
+    clusters: &Clusters<'_>,
+) -> bool {
     are_of_same_topic(one, other)
         && !clusters.has_old_records(one)
         && !clusters.has_old_records(other)

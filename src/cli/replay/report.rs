@@ -11,7 +11,7 @@ use serde::Serialize;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::topics::applications::application_of;
-use truemirror_rescue::replay::{Place, RacedKey, ReplaySummary};
+use truemirror_rescue::replay::{ClusterTopic, ConcurrentlyWrittenKey, ReplaySummary};
 use truemirror_terminal::output::{counted, to_json};
 
 use crate::exit;
@@ -20,9 +20,9 @@ use crate::exit;
 const DUPLICATES: &str = "consumers will see a record twice if its producer resent it, or if a \
                           replay is interrupted and they do not use read_committed.";
 
-const DELETE_WHOLE: &str =
+const DELETE_HEADING: &str =
     "The active cluster now has all records from these rescue topics. To delete them, run:";
-const DELETE_DOUBTFUL: &str = "These rescue topics may have the only copy of a skipped value. \
+const REVIEW_HEADING: &str = "These rescue topics may have the only copy of a skipped value. \
                                Review them before you delete them:";
 
 /// The result for one rescue topic.
@@ -38,14 +38,14 @@ pub(super) enum Ending {
 #[derive(Debug)]
 pub(super) struct Row {
     pub(super) topic: Arc<str>,
-    pub(super) rescue: Place,
+    pub(super) rescue: ClusterTopic,
     /// The name of the cluster that gets the records.
     pub(super) active: Option<Arc<str>>,
     pub(super) ending: Ending,
     pub(super) outcome: ReplaySummary,
     /// The unreplayed rescue topics of the same topic. Their replays need this one to detect
     /// records that were rescued twice.
-    pub(super) unfinished_siblings: Vec<Place>,
+    pub(super) unfinished_siblings: Vec<ClusterTopic>,
 }
 
 impl Row {
@@ -98,7 +98,7 @@ impl Row {
                 self.rescue.topic
             ));
         }
-        if outcome.is_computed_again {
+        if outcome.is_produced_again {
             warnings.push(format!(
                 "{topic} already contained most of the sampled records. An application has \
                  probably produced them again, so a replay duplicates them."
@@ -130,7 +130,7 @@ impl Row {
                 counted(outcome.not_compared, "record")
             ));
         }
-        for doubt in &outcome.accepted_doubts {
+        for doubt in &outcome.accepted_warnings {
             warnings.push(format!(
                 "An old value may overwrite a newer one in {topic}: {doubt}."
             ));
@@ -182,7 +182,7 @@ impl Row {
             )
         }));
 
-        lines.extend(outcome.raced_keys.iter().map(raced_line));
+        lines.extend(outcome.raced_keys.iter().map(concurrent_write_line));
         match &self.ending {
             Ending::LeftOut(cause @ (LeftOut::Replayed | LeftOut::Redundant)) => {
                 lines.push(cause.to_string())
@@ -207,7 +207,7 @@ impl Row {
     }
 }
 
-pub(super) fn raced_line(raced: &RacedKey) -> String {
+pub(super) fn concurrent_write_line(raced: &ConcurrentlyWrittenKey) -> String {
     format!(
         "CONCURRENT WRITE: key {} was overwritten with an old value; produce the record at offset \
          {} of partition {} again",
@@ -232,7 +232,7 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
     }) {
         exit::FAILED
     } else if rows.iter().any(|row| !row.outcome.raced_keys.is_empty()) {
-        exit::HAS_TASKS
+        exit::ACTION_NEEDED
     } else {
         exit::DONE
     }
@@ -261,7 +261,7 @@ pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
 
     let (whole, doubtful): (Vec<_>, Vec<_>) =
         rows.iter().partition(|row| row.is_known_to_be_sent_whole());
-    for (rows, heading) in [(whole, DELETE_WHOLE), (doubtful, DELETE_DOUBTFUL)] {
+    for (rows, heading) in [(whole, DELETE_HEADING), (doubtful, REVIEW_HEADING)] {
         let commands: Vec<String> = rows.into_iter().filter_map(Row::delete_command).collect();
         if !commands.is_empty() {
             writeln!(text, "\n{heading}\n  {}", commands.join("\n  ")).ok();

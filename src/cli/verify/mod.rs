@@ -136,7 +136,7 @@ async fn verify_mirror<'m>(
     let connection = &config.destination.connection;
     let source = Cluster::new(Endpoint::source(config, mirror).options())?;
     check_clusters(mirror, &source, destination).await?;
-    let selection = Selection::of_or_all(&args.topics);
+    let selection = Selection::from_lists_or_all(&args.topics);
 
     let options = VerifyOptions {
         last: args.last,
@@ -326,7 +326,7 @@ fn progress_text(mirror: &str, view: &ProgressView) -> ProgressText {
     ProgressText {
         done: view.offsets_done,
         total: view.offsets,
-        beside_bar: bar_message(view),
+        bar_text: bar_message(view),
         line: format!("mirror {mirror}: {}", progress_line(view)),
     }
 }

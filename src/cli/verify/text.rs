@@ -9,10 +9,10 @@ use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport, VerifyRe
 use super::Verified;
 
 /// Tables with more rows leave out equal partitions.
-const MOST_ROWS_WITH_EQUAL: usize = 30;
+const MAX_ROWS_WITH_EQUAL: usize = 30;
 
 /// The maximum number of partitions shown, in the table and in the details.
-const MOST_ROWS: usize = 100;
+const MAX_ROWS: usize = 100;
 
 /// The whole result, with a final line feed.
 pub(super) fn table(verified: &Verified<'_>) -> String {
@@ -43,9 +43,9 @@ fn shown_partitions(report: &VerifyReport) -> Vec<&PartitionReport> {
     // A stable sort keeps the order of topics within a class.
     rows.sort_by_key(|partition| class(partition));
 
-    if rows.len() > MOST_ROWS_WITH_EQUAL {
+    if rows.len() > MAX_ROWS_WITH_EQUAL {
         rows.retain(|partition| class(partition) != Class::Equal);
-        rows.truncate(MOST_ROWS);
+        rows.truncate(MAX_ROWS);
     }
     rows
 }

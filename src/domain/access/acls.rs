@@ -178,16 +178,16 @@ pub struct AclChanges {
 }
 
 impl AclChanges {
-    /// The changes that mirror the source ACLs selected by `is_meant`: create the missing ACLs, and
+    /// The changes that mirror the source ACLs selected by `is_selected`: create the missing ACLs, and
     /// remove mirrored ACLs that the source no longer has. `owned` has the ACLs that truemirror
     /// created. It never removes or adopts any other ACL.
     pub fn between(
         source: &BTreeSet<AclRule>,
         destination: &BTreeSet<AclRule>,
         owned: &BTreeSet<AclRule>,
-        is_meant: impl Fn(&AclRule) -> bool,
+        is_selected: impl Fn(&AclRule) -> bool,
     ) -> Self {
-        let selected: BTreeSet<&AclRule> = source.iter().filter(|rule| is_meant(rule)).collect();
+        let selected: BTreeSet<&AclRule> = source.iter().filter(|rule| is_selected(rule)).collect();
         let missing = selected.iter().filter(|rule| !destination.contains(**rule));
         let create: BTreeSet<AclRule> = missing.map(|rule| (*rule).clone()).collect();
         let own = create.difference(owned).cloned().collect();

@@ -42,7 +42,7 @@ pub struct Settings {
 impl Settings {
     /// Reads the configs of a broker. A key is missing if it is not set, and has no value if the
     /// broker hides it.
-    pub fn of_broker(configs: &BTreeMap<&str, Option<&str>>) -> Self {
+    pub fn from_broker_configs(configs: &BTreeMap<&str, Option<&str>>) -> Self {
         let without_acl = match configs.get("allow.everyone.if.no.acl.found") {
             Some(None) => Decision::Unknown,
             Some(Some(value)) if value.trim().eq_ignore_ascii_case("true") => Decision::Allowed,
@@ -174,7 +174,12 @@ impl Authorizer {
         }
     }
 
-    pub fn rights(&self, principal: &str, kind: ResourceType, name: &str) -> Rights<'_> {
+    pub fn permissions(
+        &self,
+        principal: &str,
+        kind: ResourceType,
+        name: &str,
+    ) -> EffectivePermissions<'_> {
         let matching = self.acls.matching(kind, name);
 
         let mut entries = Vec::new();
@@ -186,7 +191,7 @@ impl Authorizer {
         }
 
         let super_users = self.settings.super_users.as_ref();
-        Rights {
+        EffectivePermissions {
             entries,
             is_guarded: !matching.is_empty(),
             is_super_user: super_users.is_some_and(|users| users.contains(principal)),
@@ -197,7 +202,7 @@ impl Authorizer {
 
 /// The permissions of one principal on one resource.
 #[derive(Debug)]
-pub struct Rights<'a> {
+pub struct EffectivePermissions<'a> {
     /// The ACLs of the resource for this principal, and for all users.
     pub entries: Vec<&'a Entry>,
     /// The resource has at least one ACL, for any principal.
@@ -206,7 +211,7 @@ pub struct Rights<'a> {
     without_acl: Decision,
 }
 
-impl Rights<'_> {
+impl EffectivePermissions<'_> {
     /// The decision of Kafka's `StandardAuthorizerData.authorize`.
     pub fn authorize(&self, operation: Operation, origin: Origin) -> Decision {
         if self.is_super_user {
@@ -295,9 +300,9 @@ mod tests {
             acls: Acls::new(&example_rules(acls)),
             settings,
         };
-        let rights = authorizer.rights("User:a", ResourceType::Topic, "orders");
+        let permissions = authorizer.permissions("User:a", ResourceType::Topic, "orders");
         let origin = Origin::Address([10, 0, 0, 1].into());
-        rights.authorize(Operation::from_name(operation).unwrap(), origin)
+        permissions.authorize(Operation::from_name(operation).unwrap(), origin)
     }
 
     #[test]
@@ -336,7 +341,7 @@ mod tests {
             ("!a all *", "super.users", Some("User:b; User:a"), Allowed),
             ("!a all *", "super.users", None, Denied),
         ] {
-            let settings = Settings::of_broker(&[(key, value)].into());
+            let settings = Settings::from_broker_configs(&[(key, value)].into());
             assert_eq!(decide(acls, settings, "read"), expected, "{key}={value:?}");
         }
     }

@@ -14,8 +14,8 @@
 use std::time::Duration;
 
 use super::{
-    AppendFailure, AppendMachine, Effect, EndRead, FillResponse, Phase, ProducerEpoch, ResumeCause,
-    Sequence,
+    AppendFailure, AppendMachine, AppendPhase, Effect, EndRead, FillResponse, ProducerEpoch,
+    ResumeCause, Sequence,
 };
 
 /// The last producer epoch. Epochs are int16 and rise by one for each fence; before they run out,
@@ -29,9 +29,9 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 pub(super) enum FillStep {
     /// Checks that the log ends at the cursor, once before and once after the quiet period. The
     /// second check also waits for the followers.
-    Checking { after_silence: bool },
+    Checking { after_quiet_period: bool },
     /// Waits out the quiet period, during which late requests may arrive.
-    Silence,
+    QuietPeriod,
     /// Fillers are in flight; `fence` is true for the one with the raised epoch.
     Sent { fence: bool },
     /// Overlapped fillers are in flight, and the driver reads the log end until it shows them.
@@ -46,7 +46,8 @@ impl AppendMachine {
     /// ready. Once it has written a fence, the machine reads the log first only if `must_check` is
     /// set, or if the last batch may not be replicated.
     pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
-        if self.phase != Phase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor {
+        if self.phase != AppendPhase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor
+        {
             return Effect::None;
         }
 
@@ -54,10 +55,10 @@ impl AppendMachine {
             return self.send_fillers(hole_end);
         }
 
-        self.phase = Phase::Filling {
+        self.phase = AppendPhase::Filling {
             hole_end,
             step: FillStep::Checking {
-                after_silence: self.has_fenced,
+                after_quiet_period: self.has_fenced,
             },
             ends_early: false,
         };
@@ -77,14 +78,14 @@ impl AppendMachine {
     /// if a batch is in flight, or the machine is not ready.
     #[doc(hidden)]
     pub fn check_end(&mut self) -> Effect {
-        if self.phase != Phase::Ready || !self.in_flight.is_empty() {
+        if self.phase != AppendPhase::Ready || !self.in_flight.is_empty() {
             return Effect::None;
         }
 
-        self.phase = Phase::Filling {
+        self.phase = AppendPhase::Filling {
             hole_end: self.cursor,
             step: FillStep::Checking {
-                after_silence: true,
+                after_quiet_period: true,
             },
             ends_early: false,
         };
@@ -104,14 +105,14 @@ impl AppendMachine {
     /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as
     /// acknowledged, even if there are none.
     pub fn end_fill(&mut self) {
-        if let Phase::Filling { ends_early, .. } = &mut self.phase {
+        if let AppendPhase::Filling { ends_early, .. } = &mut self.phase {
             *ends_early = true;
         }
     }
 
     /// The response to [`Effect::SendFillers`].
     pub fn filled(&mut self, response: FillResponse) -> Effect {
-        let Phase::Filling {
+        let AppendPhase::Filling {
             hole_end,
             step: FillStep::Sent { fence },
             ends_early,
@@ -134,7 +135,7 @@ impl AppendMachine {
                     return self.filled_up_to(self.replicated_end, hole_end, ends_early);
                 }
 
-                self.phase = Phase::Filling {
+                self.phase = AppendPhase::Filling {
                     hole_end,
                     step: FillStep::Counting { sent, fence },
                     ends_early,
@@ -166,9 +167,9 @@ impl AppendMachine {
     }
 
     fn check_after(&mut self, pause: Duration, hole_end: i64) -> Effect {
-        self.phase = Phase::Filling {
+        self.phase = AppendPhase::Filling {
             hole_end,
-            step: FillStep::Silence,
+            step: FillStep::QuietPeriod,
             ends_early: false,
         };
         self.wait(pause)
@@ -177,7 +178,7 @@ impl AppendMachine {
     /// The log must be replicated up to the cursor, which also ends an overlap.
     fn send_fillers(&mut self, hole_end: i64) -> Effect {
         self.overlap = None;
-        self.phase = Phase::Filling {
+        self.phase = AppendPhase::Filling {
             hole_end,
             step: FillStep::Sent { fence: false },
             ends_early: false,
@@ -196,7 +197,7 @@ impl AppendMachine {
             return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
         }
 
-        self.phase = Phase::Filling {
+        self.phase = AppendPhase::Filling {
             hole_end,
             step: FillStep::Sent { fence: true },
             ends_early,
@@ -226,7 +227,7 @@ impl AppendMachine {
             return self.send_fillers(hole_end);
         }
 
-        self.phase = Phase::Ready;
+        self.phase = AppendPhase::Ready;
         Effect::Acknowledged { end_offset }
     }
 
@@ -256,7 +257,7 @@ impl AppendMachine {
                 self.filled_up_to(log_end, hole_end, ends_early)
             }
             FillStep::Checking {
-                after_silence: false,
+                after_quiet_period: false,
             } => self.check_after(self.config.drain, hole_end),
             FillStep::Checking { .. } if end.high_watermark < log_end => {
                 let pause = self.doubled_pause(self.attempts);
@@ -268,7 +269,7 @@ impl AppendMachine {
             }
             FillStep::Checking { .. } if self.has_fenced => self.send_fillers(hole_end),
             FillStep::Checking {
-                after_silence: true,
+                after_quiet_period: true,
             } => self.send_fence(hole_end, ends_early),
 
             // If the log is shorter than expected, the broker rejected some fillers. If it is
@@ -291,7 +292,7 @@ impl AppendMachine {
                 }
                 self.filled_up_to(log_end, hole_end, ends_early)
             }
-            FillStep::Silence | FillStep::Sent { .. } | FillStep::Overlapped => Effect::None,
+            FillStep::QuietPeriod | FillStep::Sent { .. } | FillStep::Overlapped => Effect::None,
         }
     }
 }

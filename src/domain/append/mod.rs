@@ -83,7 +83,7 @@ use self::unconfirmed::{MAX_BATCHES, MAX_OFFSETS};
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Phase {
+enum AppendPhase {
     /// Before `start`, and after `Fail`.
     Idle,
     /// An append had an unexpected outcome, and the remaining responses are awaited.
@@ -141,7 +141,7 @@ struct Overlap {
 #[derive(Clone, Debug)]
 pub struct AppendMachine {
     config: AppendConfig,
-    phase: Phase,
+    phase: AppendPhase,
     /// Why the machine last left `Ready`.
     cause: ResumeCause,
     /// Since the last `Ready`, requests may have been abandoned that can still reach the broker.
@@ -172,10 +172,10 @@ pub struct AppendMachine {
     /// A rejection that is reported once the remaining responses have arrived.
     refused: Option<AppendFailure>,
     /// The end of the last merged batch that was rejected. Batches below it are not merged again.
-    single_below: i64,
+    no_merge_below: i64,
     overlap: Option<Overlap>,
     /// The end of an overlapped request that is not yet known to have landed at its offsets.
-    undecided_end: Option<i64>,
+    unconfirmed_end: Option<i64>,
     batches_since_hole: usize,
 }
 
@@ -184,7 +184,7 @@ impl AppendMachine {
     pub fn new(config: AppendConfig) -> Self {
         Self {
             config,
-            phase: Phase::Idle,
+            phase: AppendPhase::Idle,
             cause: ResumeCause::Started,
             may_have_late_requests: false,
             attempts: 0,
@@ -201,9 +201,9 @@ impl AppendMachine {
             in_flight: VecDeque::new(),
             waits: 0,
             refused: None,
-            single_below: 0,
+            no_merge_below: 0,
             overlap: None,
-            undecided_end: None,
+            unconfirmed_end: None,
             batches_since_hole: 0,
         }
     }
@@ -232,7 +232,7 @@ impl AppendMachine {
 
     /// Next offset to append, if batches or fillers may be offered now.
     pub fn cursor(&self) -> Option<i64> {
-        (self.phase == Phase::Ready).then_some(self.cursor)
+        (self.phase == AppendPhase::Ready).then_some(self.cursor)
     }
 
     /// Like [`AppendMachine::cursor`], but also while the machine fills a hole or checks the log.
@@ -243,18 +243,18 @@ impl AppendMachine {
 
     /// True before the start and after a failure.
     pub fn is_idle(&self) -> bool {
-        self.phase == Phase::Idle
+        self.phase == AppendPhase::Idle
     }
 
     /// True while a hole is being filled. The batches that the driver has queued after the hole
     /// stay valid.
     pub fn is_filling(&self) -> bool {
-        matches!(self.phase, Phase::Filling { .. })
+        matches!(self.phase, AppendPhase::Filling { .. })
     }
 
     /// True if the machine knows where the log ends: it appends or fills.
     pub fn is_positioned(&self) -> bool {
-        self.phase == Phase::Ready || self.is_filling()
+        self.phase == AppendPhase::Ready || self.is_filling()
     }
 
     /// Next offset after the last acknowledged record.
@@ -285,12 +285,12 @@ impl AppendMachine {
 
     /// True if the next batch may be merged with the following ones.
     pub fn may_join(&self) -> bool {
-        self.cursor >= self.single_below
+        self.cursor >= self.no_merge_below
     }
 
     /// True if `batch` may be appended now. `now_ms` is the wall clock in milliseconds.
     pub fn admits(&self, batch: &Span, now_ms: i64) -> bool {
-        if self.phase != Phase::Ready || batch.first_offset != self.cursor {
+        if self.phase != AppendPhase::Ready || batch.first_offset != self.cursor {
             return false;
         }
         if self.in_flight.is_empty() {
@@ -337,7 +337,7 @@ impl AppendMachine {
                 size_bytes: batch.size_bytes,
                 limit_bytes: self.config.max_batch_bytes,
             });
-            self.phase = Phase::Draining;
+            self.phase = AppendPhase::Draining;
             return Err(self.finish_draining());
         }
 
@@ -345,7 +345,7 @@ impl AppendMachine {
             if overlap.is_closed || !self.fits_overlap(batch.end_offset) {
                 return Err(self.check_end());
             }
-            self.undecided_end = Some(batch.end_offset);
+            self.unconfirmed_end = Some(batch.end_offset);
         }
         self.batches_since_hole = self.batches_since_hole.saturating_add(1);
 
@@ -434,7 +434,7 @@ impl AppendMachine {
                 if let Some(sent) = self.in_flight.get_mut(index) {
                     sent.acknowledged = true;
                 }
-                self.undecided_end = None;
+                self.unconfirmed_end = None;
                 self.acknowledge()
             }
             Response::Appended { repeated: true, .. } => {
@@ -459,7 +459,7 @@ impl AppendMachine {
     fn remember_refusal(&mut self, index: usize, first_offset: i64, code: i16) {
         let span = self.in_flight.get(index).map(|sent| sent.span);
         if let Some(joined) = span.filter(|span| span.batches > 1) {
-            self.single_below = self.single_below.max(joined.end_offset);
+            self.no_merge_below = self.no_merge_below.max(joined.end_offset);
         } else if self.refused.is_none() {
             self.refused = Some(AppendFailure::Refused {
                 offset: first_offset,
@@ -490,30 +490,30 @@ impl AppendMachine {
         self.attempts = self.attempts.min(1);
         self.close_overlap();
         match self.phase {
-            Phase::Ready => {
+            AppendPhase::Ready => {
                 self.begin_draining(ResumeCause::LeaderMoved);
                 self.finish_draining()
             }
             // The pause was meant for the old leader.
-            Phase::Pausing => self.resume(),
+            AppendPhase::Pausing => self.resume(),
             // Every other phase asks the leader next, or waits for responses of the old one.
-            Phase::Idle
-            | Phase::Draining
-            | Phase::Settling { .. }
-            | Phase::ReadingProducer { .. }
-            | Phase::ReadingEnd { .. }
-            | Phase::Comparing { .. }
-            | Phase::Filling { .. } => Effect::None,
+            AppendPhase::Idle
+            | AppendPhase::Draining
+            | AppendPhase::Settling { .. }
+            | AppendPhase::ReadingProducer { .. }
+            | AppendPhase::ReadingEnd { .. }
+            | AppendPhase::Comparing { .. }
+            | AppendPhase::Filling { .. } => Effect::None,
         }
     }
 
     /// The response to [`Effect::ReadProducer`].
     pub fn producer_read(&mut self, entry: Option<ProducerEntry>) -> Effect {
-        let Phase::ReadingProducer { leader_epoch } = self.phase else {
+        let AppendPhase::ReadingProducer { leader_epoch } = self.phase else {
             return Effect::None;
         };
 
-        self.phase = Phase::ReadingEnd {
+        self.phase = AppendPhase::ReadingEnd {
             leader_epoch,
             entry,
         };
@@ -523,34 +523,34 @@ impl AppendMachine {
     /// The response to [`Effect::ReadEnd`].
     pub fn end_read(&mut self, end: EndRead) -> Effect {
         match self.phase.clone() {
-            Phase::Settling {
+            AppendPhase::Settling {
                 last_end,
                 waiting: false,
             } => self.end_read_while_settling(last_end, end),
-            Phase::ReadingEnd {
+            AppendPhase::ReadingEnd {
                 leader_epoch,
                 entry,
             } => self.end_read_after_producer(leader_epoch, entry, end),
-            Phase::Filling {
+            AppendPhase::Filling {
                 hole_end,
                 step,
                 ends_early,
             } => self.end_read_while_filling(hole_end, step, ends_early, end),
-            Phase::Idle
-            | Phase::Draining
-            | Phase::Pausing
-            | Phase::Settling { waiting: true, .. }
-            | Phase::ReadingProducer { .. }
-            | Phase::Comparing { .. }
-            | Phase::Ready => Effect::None,
+            AppendPhase::Idle
+            | AppendPhase::Draining
+            | AppendPhase::Pausing
+            | AppendPhase::Settling { waiting: true, .. }
+            | AppendPhase::ReadingProducer { .. }
+            | AppendPhase::Comparing { .. }
+            | AppendPhase::Ready => Effect::None,
         }
     }
 
     /// Reads the producer state next, unless a late request may still move the log end.
     fn end_read_while_settling(&mut self, last_end: Option<i64>, end: EndRead) -> Effect {
-        let stands_still = last_end == Some(end.log_end_offset);
-        if self.may_have_late_requests && !stands_still {
-            self.phase = Phase::Settling {
+        let is_unchanged = last_end == Some(end.log_end_offset);
+        if self.may_have_late_requests && !is_unchanged {
+            self.phase = AppendPhase::Settling {
                 last_end: Some(end.log_end_offset),
                 waiting: true,
             };
@@ -558,7 +558,7 @@ impl AppendMachine {
         }
 
         self.may_have_late_requests = false;
-        self.phase = Phase::ReadingProducer {
+        self.phase = AppendPhase::ReadingProducer {
             leader_epoch: end.leader_epoch,
         };
         Effect::ReadProducer
@@ -577,7 +577,7 @@ impl AppendMachine {
             return self.pause();
         }
 
-        self.phase = Phase::Comparing {
+        self.phase = AppendPhase::Comparing {
             entry,
             end: end.log_end_offset,
         };
@@ -589,18 +589,18 @@ impl AppendMachine {
     /// [`Effect::ReadProducer`] or [`Effect::ReadEnd`] could not be carried out.
     pub fn read_failed(&mut self) -> Effect {
         match self.phase {
-            Phase::Settling { .. } | Phase::ReadingProducer { .. } | Phase::ReadingEnd { .. } => {
-                self.pause()
-            }
-            Phase::Filling { .. } => {
+            AppendPhase::Settling { .. }
+            | AppendPhase::ReadingProducer { .. }
+            | AppendPhase::ReadingEnd { .. } => self.pause(),
+            AppendPhase::Filling { .. } => {
                 self.may_have_late_requests = true;
                 self.resume_after_fill()
             }
-            Phase::Idle
-            | Phase::Draining
-            | Phase::Pausing
-            | Phase::Comparing { .. }
-            | Phase::Ready => Effect::None,
+            AppendPhase::Idle
+            | AppendPhase::Draining
+            | AppendPhase::Pausing
+            | AppendPhase::Comparing { .. }
+            | AppendPhase::Ready => Effect::None,
         }
     }
 
@@ -612,49 +612,49 @@ impl AppendMachine {
         }
 
         match self.phase {
-            Phase::Pausing => self.resume(),
-            Phase::Settling {
+            AppendPhase::Pausing => self.resume(),
+            AppendPhase::Settling {
                 last_end,
                 waiting: true,
             } => {
-                self.phase = Phase::Settling {
+                self.phase = AppendPhase::Settling {
                     last_end,
                     waiting: false,
                 };
                 Effect::ReadEnd
             }
-            Phase::Filling {
+            AppendPhase::Filling {
                 hole_end,
-                step: FillStep::Silence,
+                step: FillStep::QuietPeriod,
                 ends_early,
             } => {
                 if ends_early {
                     return self.filled_up_to(self.cursor, hole_end, ends_early);
                 }
 
-                self.phase = Phase::Filling {
+                self.phase = AppendPhase::Filling {
                     hole_end,
                     step: FillStep::Checking {
-                        after_silence: true,
+                        after_quiet_period: true,
                     },
                     ends_early,
                 };
                 Effect::ReadEnd
             }
-            Phase::Idle
-            | Phase::Draining
-            | Phase::Settling { .. }
-            | Phase::ReadingProducer { .. }
-            | Phase::ReadingEnd { .. }
-            | Phase::Comparing { .. }
-            | Phase::Ready
-            | Phase::Filling { .. } => Effect::None,
+            AppendPhase::Idle
+            | AppendPhase::Draining
+            | AppendPhase::Settling { .. }
+            | AppendPhase::ReadingProducer { .. }
+            | AppendPhase::ReadingEnd { .. }
+            | AppendPhase::Comparing { .. }
+            | AppendPhase::Ready
+            | AppendPhase::Filling { .. } => Effect::None,
         }
     }
 
     /// The response to [`Effect::Compare`].
     pub fn compared(&mut self, comparison: Comparison) -> Effect {
-        let Phase::Comparing { entry, end } = self.phase else {
+        let AppendPhase::Comparing { entry, end } = self.phase else {
             return Effect::None;
         };
 
@@ -679,14 +679,14 @@ impl AppendMachine {
         };
         self.is_sequence_confirmed = false;
         self.has_fenced = false;
-        self.undecided_end = None;
+        self.unconfirmed_end = None;
 
         self.cursor = end;
         self.acknowledged_end = end;
         self.replicated_end = end;
         self.own_from = end;
 
-        self.phase = Phase::Ready;
+        self.phase = AppendPhase::Ready;
         Effect::Ready { cursor: end }
     }
 
@@ -714,7 +714,7 @@ impl AppendMachine {
             self.in_flight.pop_front();
         }
 
-        if self.phase == Phase::Draining {
+        if self.phase == AppendPhase::Draining {
             return self.finish_draining();
         }
         if self.acknowledged_end == previous_end {
@@ -738,15 +738,17 @@ impl AppendMachine {
     }
 
     fn begin_draining(&mut self, cause: ResumeCause) {
-        if self.phase == Phase::Ready {
+        if self.phase == AppendPhase::Ready {
             self.cause = cause;
-            self.phase = Phase::Draining;
+            self.phase = AppendPhase::Draining;
         }
     }
 
     /// In `Draining`: continues once all responses have arrived.
     fn finish_draining(&mut self) -> Effect {
-        if self.phase != Phase::Draining || self.in_flight.iter().any(|sent| !sent.acknowledged) {
+        if self.phase != AppendPhase::Draining
+            || self.in_flight.iter().any(|sent| !sent.acknowledged)
+        {
             return Effect::None;
         }
 

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use super::filling::FillStep;
 use super::unconfirmed::{MAX_FILLERS, UnconfirmedOffsets};
-use super::{AppendMachine, Effect, FillResponse, Overlap, Phase};
+use super::{AppendMachine, AppendPhase, Effect, FillResponse, Overlap};
 use crate::types::LeaderEpoch;
 
 /// The outcome of overlapped fillers at the leader. Their response comes later.
@@ -37,7 +37,8 @@ impl AppendMachine {
     #[doc(hidden)]
     pub fn fill_overlapped(&mut self, hole_end: i64, leader_epoch: LeaderEpoch) -> Effect {
         let count = hole_end.saturating_sub(self.cursor);
-        let is_ready = self.phase == Phase::Ready && self.in_flight.is_empty() && self.has_fenced;
+        let is_ready =
+            self.phase == AppendPhase::Ready && self.in_flight.is_empty() && self.has_fenced;
         let may_follow = match self.overlap {
             Some(_) => self.overlap_epoch() == Some(leader_epoch),
             None => self.replicated_end >= self.cursor,
@@ -51,8 +52,8 @@ impl AppendMachine {
             leader_epoch,
             is_closed: false,
         });
-        self.undecided_end = Some(hole_end);
-        self.phase = Phase::Filling {
+        self.unconfirmed_end = Some(hole_end);
+        self.phase = AppendPhase::Filling {
             hole_end,
             step: FillStep::Overlapped,
             ends_early: false,
@@ -83,13 +84,13 @@ impl AppendMachine {
     pub fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
         Some(UnconfirmedOffsets {
             first_offset: self.replicated_end,
-            end_offset: self.undecided_end?,
+            end_offset: self.unconfirmed_end?,
         })
     }
 
     #[doc(hidden)]
     pub fn fillers_decided(&mut self, outcome: OverlappedFill) -> Effect {
-        let Phase::Filling {
+        let AppendPhase::Filling {
             hole_end,
             step: FillStep::Overlapped,
             ends_early,
@@ -100,16 +101,16 @@ impl AppendMachine {
 
         match outcome {
             OverlappedFill::LogEndsAt(log_end) if log_end == hole_end => {
-                self.undecided_end = None;
+                self.unconfirmed_end = None;
                 self.filled_up_to(hole_end, hole_end, ends_early)
             }
             OverlappedFill::NotSent => {
-                self.undecided_end = None;
+                self.unconfirmed_end = None;
                 self.close_overlap();
-                self.phase = Phase::Filling {
+                self.phase = AppendPhase::Filling {
                     hole_end,
                     step: FillStep::Checking {
-                        after_silence: true,
+                        after_quiet_period: true,
                     },
                     ends_early,
                 };
@@ -141,7 +142,7 @@ impl AppendMachine {
     pub fn may_have_overlapped(&self) -> bool {
         matches!(
             self.phase,
-            Phase::Comparing { entry, .. } if entry.is_none_or(|entry| entry.epoch.0 > 0)
+            AppendPhase::Comparing { entry, .. } if entry.is_none_or(|entry| entry.epoch.0 > 0)
         )
     }
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{AppendFailure, AppendMachine, Effect, Phase};
+use super::{AppendFailure, AppendMachine, AppendPhase, Effect};
 
 impl AppendMachine {
     /// Backs off exponentially before the next attempt. The first attempt is immediate.
@@ -16,7 +16,7 @@ impl AppendMachine {
             return self.resume();
         }
 
-        self.phase = Phase::Pausing;
+        self.phase = AppendPhase::Pausing;
         self.wait(self.doubled_pause(attempt - 1))
     }
 
@@ -34,7 +34,7 @@ impl AppendMachine {
     }
 
     pub(super) fn resume(&mut self) -> Effect {
-        self.phase = Phase::Settling {
+        self.phase = AppendPhase::Settling {
             last_end: None,
             waiting: false,
         };
@@ -44,7 +44,7 @@ impl AppendMachine {
     /// Stops the machine. The batches in flight can be forgotten, because the next start waits
     /// until the log end stops moving, and continues from there.
     pub(super) fn fail(&mut self, failure: AppendFailure) -> Effect {
-        self.phase = Phase::Idle;
+        self.phase = AppendPhase::Idle;
         self.in_flight.clear();
         self.refused = None;
         self.overlap = None;

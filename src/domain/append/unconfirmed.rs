@@ -59,7 +59,7 @@ pub enum TailFinding {
 }
 
 /// Checks the last batches of a log, given newest first.
-pub fn judge_tail(batches: &[TailBatch]) -> TailFinding {
+pub fn check_tail(batches: &[TailBatch]) -> TailFinding {
     let mut epochs = batches.chunk_by(|later, earlier| later.leader_epoch == earlier.leader_epoch);
     let Some(of_last_epoch @ [last, ..]) = epochs.next() else {
         return TailFinding::NeedsEarlierBatch(None);
@@ -115,7 +115,7 @@ mod tests {
             }
         }
         batches.reverse();
-        judge_tail(&batches)
+        check_tail(&batches)
     }
 
     #[test]

@@ -138,15 +138,15 @@ pub fn assign_offered(
 
     let mirrors = mirrors_of(offers, own);
     let mut group_work =
-        GroupWork::of_state_partitions(state_partitions(members, offers, own, &mirrors));
+        GroupWork::from_state_partitions(state_partitions(members, offers, own, &mirrors));
     group_work.add_mirrors(&mirrors);
 
     // Members keep the partitions whose mirror cannot be determined.
     for member in members {
-        let is_untold = |mirror: &GroupMirror<'_>| {
+        let has_unknown_topics = |mirror: &GroupMirror<'_>| {
             mirror.topics.is_none() && mirror.members.contains(&member.id)
         };
-        if !offers.contains_key(&member.id) || mirrors.values().any(is_untold) {
+        if !offers.contains_key(&member.id) || mirrors.values().any(has_unknown_topics) {
             group_work.keep_with(member);
         }
     }
@@ -164,7 +164,7 @@ struct GroupWork {
 }
 
 impl GroupWork {
-    fn of_state_partitions(allowed: BTreeMap<TopicPartition, Ids>) -> Self {
+    fn from_state_partitions(allowed: BTreeMap<TopicPartition, Ids>) -> Self {
         Self {
             state_topics: allowed
                 .keys()

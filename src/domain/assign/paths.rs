@@ -16,8 +16,8 @@ use super::offers::{Duty, Offer, Offers, Paths, Target};
 const PROBES: u8 = 3;
 /// A member returns to a duty after this time without a broken path. The time doubles with each
 /// withdrawal within `MEMORY` of the last.
-const FIRST_REST: Duration = Duration::from_secs(30);
-const LONGEST_REST: Duration = Duration::from_secs(960);
+const FIRST_COOLDOWN: Duration = Duration::from_secs(30);
+const MAX_COOLDOWN: Duration = Duration::from_secs(960);
 const MEMORY: Duration = Duration::from_secs(3_600);
 
 /// The broken paths between members that stopping the mirror depends on, as pairs of member ids.
@@ -91,7 +91,7 @@ struct Handicap<'g> {
     medium: usize,
     slight: usize,
     /// Members that cannot reach each other are ordered by their ids.
-    id_if_cut_off: Option<&'g Arc<str>>,
+    id_if_unreachable: Option<&'g Arc<str>>,
 }
 
 impl<'g> Handicap<'g> {
@@ -116,7 +116,7 @@ impl<'g> Handicap<'g> {
                     grave: destination_brokers,
                     medium: cut_off_with_mirrors,
                     slight: cut_off_members,
-                    id_if_cut_off: (cut_off_members > 0).then_some(id),
+                    id_if_unreachable: (cut_off_members > 0).then_some(id),
                 }
             }
             Duty::Mirror(mirror) => {
@@ -132,7 +132,7 @@ impl<'g> Handicap<'g> {
                     grave: whole_source,
                     medium: destination_brokers + source_brokers,
                     slight: coordinators,
-                    id_if_cut_off: (coordinators > 0).then_some(id),
+                    id_if_unreachable: (coordinators > 0).then_some(id),
                 }
             }
         }
@@ -155,7 +155,8 @@ struct Withdrawal {
 
 impl DutyTimes {
     fn rest(&self) -> Duration {
-        self.last_withdrawal.map_or(FIRST_REST, |last| last.rest)
+        self.last_withdrawal
+            .map_or(FIRST_COOLDOWN, |last| last.rest)
     }
 
     /// True once the offer has needed a change for the whole `delay`. `None` means that it needs no
@@ -178,7 +179,7 @@ impl DutyTimes {
         let recent = self
             .last_withdrawal
             .filter(|last| now.saturating_sub(last.at) < MEMORY);
-        let rest = recent.map_or(FIRST_REST, |last| (last.rest * 2).min(LONGEST_REST));
+        let rest = recent.map_or(FIRST_COOLDOWN, |last| (last.rest * 2).min(MAX_COOLDOWN));
         self.last_withdrawal = Some(Withdrawal { at: now, rest });
     }
 }

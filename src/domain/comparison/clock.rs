@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::difference::{Comparison, Difference};
+use super::difference::{ClusterComparison, ClusterDifference};
 use crate::state_topic::differences::{
     Area, DifferenceKind, NOTED_OF_KIND, NotedDifference, NotedDifferences, Subject,
 };
@@ -27,7 +27,7 @@ const DETAIL_LENGTH: usize = 1_000;
 
 /// The time of one comparison of the clusters.
 #[derive(Clone, Copy, Debug)]
-pub struct LookTime {
+pub struct ComparisonTime {
     /// Measured by a monotonic clock.
     pub elapsed: Duration,
     /// Milliseconds since 1970.
@@ -56,14 +56,14 @@ impl DifferenceClock {
     /// or disappears, so a busy mirror writes no state records.
     pub fn look(
         &mut self,
-        comparison: &Comparison,
+        comparison: &ClusterComparison,
         noted: &NotedDifferences,
-        now: LookTime,
+        now: ComparisonTime,
         grace: Duration,
     ) -> NotedDifferences {
         let earlier = self.watched.take();
         let mut watched = earlier.clone().unwrap_or_default();
-        watched.retain(|(subject, _), _| comparison.leaves_open(subject));
+        watched.retain(|(subject, _), _| comparison.cannot_verify(subject));
 
         let mut due = BTreeMap::new();
         for difference in comparison
@@ -76,7 +76,7 @@ impl DifferenceClock {
             let is_overdue = |one: &Watched| {
                 now.elapsed.saturating_sub(one.since) >= grace_of(subject.kind, grace)
             };
-            let anew = |was_late| Watched {
+            let restarted = |was_late| Watched {
                 since: now.elapsed,
                 target: difference.progress.map(|progress| progress.target),
                 is_overdue: false,
@@ -85,9 +85,9 @@ impl DifferenceClock {
 
             let one = match earlier.as_ref().map(|earlier| earlier.get(&key)) {
                 // A new coordinator continues from the note that the previous one wrote.
-                None => anew(noted.get(subject).is_some_and(|noted| noted.is_lasting)),
-                Some(None) => anew(false),
-                Some(Some(old)) if has_reached(difference, old) => anew(old.is_overdue),
+                None => restarted(noted.get(subject).is_some_and(|noted| noted.is_lasting)),
+                Some(None) => restarted(false),
+                Some(Some(old)) if has_reached(difference, old) => restarted(old.is_overdue),
                 Some(Some(old)) => Watched {
                     is_overdue: is_overdue(old),
                     ..*old
@@ -109,7 +109,7 @@ impl DifferenceClock {
 
         let open = noted
             .iter()
-            .filter(|(subject, _)| comparison.leaves_open(subject));
+            .filter(|(subject, _)| comparison.cannot_verify(subject));
         due.extend(open.map(|(subject, noted)| (subject.clone(), noted.clone())));
         abridged(due)
     }
@@ -127,7 +127,7 @@ fn grace_of(kind: DifferenceKind, usual: Duration) -> Duration {
     }
 }
 
-fn has_reached(difference: &Difference, watched: &Watched) -> bool {
+fn has_reached(difference: &ClusterDifference, watched: &Watched) -> bool {
     difference.progress.is_some_and(|progress| {
         watched
             .target
@@ -136,10 +136,10 @@ fn has_reached(difference: &Difference, watched: &Watched) -> bool {
 }
 
 fn entry(
-    difference: &Difference,
+    difference: &ClusterDifference,
     is_lasting: bool,
     noted: &NotedDifferences,
-    now: LookTime,
+    now: ComparisonTime,
 ) -> NotedDifference {
     let detail: String = difference.detail.chars().take(DETAIL_LENGTH).collect();
     // Other processes cannot ask a job for its error, so the note must have the current one.

@@ -14,7 +14,7 @@ use crate::status::JobName;
 use crate::types::TopicPartition;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct ClusterDifference {
     pub subject: Subject,
     pub partition: Option<i32>,
     /// The values on both clusters, in words.
@@ -33,7 +33,7 @@ pub struct Progress {
     pub target: i64,
 }
 
-impl Difference {
+impl ClusterDifference {
     /// A difference about a group, a config, an ACL or a job.
     pub fn named(
         kind: DifferenceKind,
@@ -110,7 +110,7 @@ impl Difference {
 #[derive(Clone, Debug, Default)]
 pub struct JobReads {
     /// Configs, ACLs and the failures of the jobs.
-    pub differences: Vec<Difference>,
+    pub differences: Vec<ClusterDifference>,
     /// The groups whose offsets were out of sync. `None` unless a recent round has read all groups.
     pub unequal_groups: Option<BTreeSet<Arc<str>>>,
     /// The topics whose consumer offsets the last complete round has synced.
@@ -122,11 +122,11 @@ pub struct JobReads {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Comparison {
+pub struct ClusterComparison {
     /// The topics that a switch or failover would move, except those whose differences another
     /// finding explains.
     pub topics: BTreeSet<Arc<str>>,
-    pub differences: Vec<Difference>,
+    pub differences: Vec<ClusterDifference>,
     /// The areas that could not be compared this time. Their noted differences still count.
     pub unread: BTreeSet<Area>,
     /// The same for individual groups.
@@ -142,9 +142,9 @@ pub struct Reported<'c> {
     pub last_known_ms: Option<i64>,
 }
 
-impl Comparison {
+impl ClusterComparison {
     /// True if this comparison cannot tell whether an earlier difference still exists.
-    pub(super) fn leaves_open(&self, subject: &Subject) -> bool {
+    pub(super) fn cannot_verify(&self, subject: &Subject) -> bool {
         let area = subject.kind.area();
         let is_unread_group = area == Area::Groups
             && subject
@@ -183,7 +183,7 @@ impl Comparison {
 
         for (subject, noted) in noted
             .iter()
-            .filter(|(subject, _)| self.leaves_open(subject))
+            .filter(|(subject, _)| self.cannot_verify(subject))
         {
             reported.entry(subject).or_insert(Reported {
                 detail: &noted.detail,

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::difference::{Difference, Progress};
+use super::difference::{ClusterDifference, Progress};
 use crate::side::BySide;
 use crate::state_topic::differences::DifferenceKind;
 use crate::types::TopicPartition;
@@ -21,7 +21,7 @@ pub struct OffsetFacts {
     pub on_destination: Option<i64>,
     /// truemirror committed `on_destination`, so the offset sync may replace it, even with a lower
     /// offset.
-    pub is_own_commit: bool,
+    pub is_own_offset: bool,
     /// On the source, only members that consume this topic count. On the destination, any member
     /// makes Kafka reject truemirror's offset commits.
     pub has_members: BySide<bool>,
@@ -33,7 +33,7 @@ pub struct OffsetFacts {
     pub copy: RangeInclusive<i64>,
 }
 
-pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<Difference> {
+pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<ClusterDifference> {
     // A synced offset is clamped to the log. A log that is too short is a difference of its own.
     // No group can skip or repeat records that the source has deleted.
     let log_end = *facts.copy.end();
@@ -62,7 +62,7 @@ pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<
 
     match reached.cmp(&target) {
         Ordering::Equal => None,
-        Ordering::Less if facts.has_members.destination => Some(Difference {
+        Ordering::Less if facts.has_members.destination => Some(ClusterDifference {
             has_known_cause: !facts.may_read_copies,
             ..difference(DifferenceKind::GroupOnStandby).following(progress)
         }),
@@ -71,8 +71,8 @@ pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<
         Ordering::Greater if has_moved => None,
         Ordering::Greater => {
             let is_rewound_by_sync =
-                (facts.is_own_commit || committed > log_end) && !facts.has_members.destination;
-            Some(Difference {
+                (facts.is_own_offset || committed > log_end) && !facts.has_members.destination;
+            Some(ClusterDifference {
                 has_known_cause: !is_rewound_by_sync && !facts.may_read_copies,
                 ..difference(DifferenceKind::OffsetAhead).at(target..reached)
             })
@@ -80,7 +80,11 @@ pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<
     }
 }
 
-fn difference_of(kind: DifferenceKind, facts: &OffsetFacts, clusters: BySide<&str>) -> Difference {
+fn difference_of(
+    kind: DifferenceKind,
+    facts: &OffsetFacts,
+    clusters: BySide<&str>,
+) -> ClusterDifference {
     let detail = format!(
         "committed offset {} for {} on {}, but {} on {}",
         facts.on_source,
@@ -92,7 +96,7 @@ fn difference_of(kind: DifferenceKind, facts: &OffsetFacts, clusters: BySide<&st
         clusters.destination
     );
 
-    let mut difference = Difference::of_partition(kind, &facts.partition, detail);
+    let mut difference = ClusterDifference::of_partition(kind, &facts.partition, detail);
     difference.subject.name = Some(Arc::clone(&facts.group));
     difference
 }

@@ -12,6 +12,6 @@ mod groups;
 mod partitions;
 mod tests;
 
-pub use self::difference::{Comparison, Difference, JobReads, Progress, Reported};
+pub use self::difference::{ClusterComparison, ClusterDifference, JobReads, Progress, Reported};
 pub use self::groups::{OffsetFacts, offset_difference};
 pub use self::partitions::{CopyLog, OriginalLog, PartitionFacts, Replicas, partition_differences};

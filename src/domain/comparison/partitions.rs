@@ -1,7 +1,7 @@
 //! Compares one partition on the source (the *original*) and on the destination (the *copy*): its
 //! leaders, in-sync replicas, and start and end offsets. It does not compare records.
 
-use super::difference::{Difference, Progress};
+use super::difference::{ClusterDifference, Progress};
 use crate::seen::{Seen, Unread};
 use crate::side::BySide;
 use crate::state_topic::differences::DifferenceKind;
@@ -45,9 +45,12 @@ pub struct OriginalLog {
     pub end: i64,
 }
 
-pub fn partition_differences(facts: &PartitionFacts, clusters: BySide<&str>) -> Vec<Difference> {
+pub fn partition_differences(
+    facts: &PartitionFacts,
+    clusters: BySide<&str>,
+) -> Vec<ClusterDifference> {
     let name = &facts.name;
-    let is_silent = BySide {
+    let is_unresponsive = BySide {
         source: is_unanswered(&facts.original),
         destination: is_unanswered(&facts.copy),
     };
@@ -58,12 +61,13 @@ pub fn partition_differences(facts: &PartitionFacts, clusters: BySide<&str>) -> 
         if !replicas.has_leader {
             let detail = format!("{name} has no leader on {cluster}");
             found.push(
-                Difference::of_partition(DifferenceKind::NoLeader, name, detail).with_known_cause(),
+                ClusterDifference::of_partition(DifferenceKind::NoLeader, name, detail)
+                    .with_known_cause(),
             );
-        } else if is_silent[side] {
+        } else if is_unresponsive[side] {
             let detail = format!("the leader of {name} on {cluster} does not report its offsets");
-            found.push(Difference::of_partition(
-                DifferenceKind::LeaderSilent,
+            found.push(ClusterDifference::of_partition(
+                DifferenceKind::LeaderUnresponsive,
                 name,
                 detail,
             ));
@@ -79,7 +83,7 @@ pub fn partition_differences(facts: &PartitionFacts, clusters: BySide<&str>) -> 
             "{name} has {} of {} replicas in sync on {}",
             destination.in_sync, destination.assigned, clusters.destination
         );
-        found.push(Difference::of_partition(
+        found.push(ClusterDifference::of_partition(
             DifferenceKind::ReplicasOutOfSync,
             name,
             detail,
@@ -101,12 +105,12 @@ fn log_differences(
     original: &OriginalLog,
     copy: &CopyLog,
     clusters: BySide<&str>,
-) -> Vec<Difference> {
+) -> Vec<ClusterDifference> {
     let BySide {
         source,
         destination,
     } = clusters;
-    let difference = |kind, detail| Difference::of_partition(kind, name, detail);
+    let difference = |kind, detail| ClusterDifference::of_partition(kind, name, detail);
     let ends = |source_end: i64| {
         format!(
             "{name} ends at offset {} on {destination}, and at {source_end} on {source}",
@@ -133,7 +137,7 @@ fn log_differences(
             reached: copy.end,
             target: original.last_stable,
         };
-        found.push(Difference {
+        found.push(ClusterDifference {
             // Overlapping transactions keep any copy below the high watermark.
             has_known_cause: copy.has_backlog && original.last_stable == original.high_watermark,
             ..difference(DifferenceKind::LogBehind, ends(original.last_stable)).following(progress)

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::clock::{DifferenceClock, LookTime};
+use super::clock::{ComparisonTime, DifferenceClock};
 use super::*;
 use crate::seen::{Seen, Unread};
 use crate::side::BySide;
@@ -44,7 +44,7 @@ fn partition(copy: CopyLog, original: OriginalLog) -> PartitionFacts {
     }
 }
 
-fn only_kind(differences: &[Difference]) -> Option<DifferenceKind> {
+fn only_kind(differences: &[ClusterDifference]) -> Option<DifferenceKind> {
     assert!(differences.len() <= 1, "{differences:?}");
     differences.first().map(|one| one.subject.kind)
 }
@@ -109,7 +109,7 @@ fn a_missing_or_unresponsive_leader_or_a_smaller_isr_is_a_difference() {
         (|facts| facts.replicas.source.in_sync = 2, None),
         (
             |facts| facts.copy = Seen::Unknown(Unread::Unreachable(String::new())),
-            Some(LeaderSilent),
+            Some(LeaderUnresponsive),
         ),
         (|facts| facts.copy = Seen::NOT_ASKED, None),
     ];
@@ -130,7 +130,7 @@ fn offset_facts(on_source: i64, on_destination: Option<i64>) -> OffsetFacts {
         partition: TopicPartition::new("orders", 0),
         on_source,
         on_destination,
-        is_own_commit: false,
+        is_own_offset: false,
         has_members: BySide::default(),
         may_read_copies: false,
         source_start: 10,
@@ -143,7 +143,7 @@ fn offsets_of(
     source: i64,
     destination: Option<i64>,
     has_members: bool,
-) -> Vec<Difference> {
+) -> Vec<ClusterDifference> {
     let mut facts = offset_facts(source, destination);
     facts.group = group.into();
     facts.has_members.destination = has_members;
@@ -161,7 +161,7 @@ fn a_higher_client_offset_on_the_destination_is_a_skip_unless_the_group_moved() 
         (|facts| facts.source_start = 65, Some(65..70)),
         (|facts| facts.source_start = 70, None),
         (|facts| facts.has_members.destination = true, None),
-        (|facts| facts.is_own_commit = true, None),
+        (|facts| facts.is_own_offset = true, None),
         (|facts| facts.on_destination = Some(101), None),
         (|facts| facts.may_read_copies = true, None),
     ];
@@ -207,9 +207,9 @@ struct Watch {
 
 impl Watch {
     /// Returns the number of reported differences.
-    fn look_at(&mut self, comparison: &Comparison) -> usize {
+    fn look_at(&mut self, comparison: &ClusterComparison) -> usize {
         self.elapsed += Duration::from_secs(60);
-        let now = LookTime {
+        let now = ComparisonTime {
             elapsed: self.elapsed,
             wall_ms: self.elapsed.as_millis().try_into().unwrap(),
         };
@@ -233,11 +233,11 @@ impl Watch {
     }
 }
 
-fn with(differences: Vec<Difference>) -> Comparison {
-    Comparison {
+fn with(differences: Vec<ClusterDifference>) -> ClusterComparison {
+    ClusterComparison {
         topics: ["orders".into()].into(),
         differences,
-        ..Comparison::default()
+        ..ClusterComparison::default()
     }
 }
 
@@ -271,7 +271,7 @@ fn a_saved_difference_survives_a_new_coordinator_and_an_unreachable_source() {
     watch.clock = DifferenceClock::default();
     assert_eq!(watch.look(60, 20), 1);
 
-    let mut blind = Comparison {
+    let mut blind = ClusterComparison {
         unread: [Area::Groups].into(),
         ..with(Vec::new())
     };

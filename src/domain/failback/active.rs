@@ -61,12 +61,12 @@ pub struct SiteFacts<'f> {
 impl SiteFacts<'_> {
     /// The answer for one topic, or for all topics.
     pub fn answer(&self, topic: Option<&str>) -> Result<Answer<Side>, Unknown> {
-        let is_meant = |name: &str| topic.is_none_or(|topic| topic == name);
+        let is_selected = |name: &str| topic.is_none_or(|topic| topic == name);
         let topics: Vec<_> = self
             .plan
             .topics
             .iter()
-            .filter(|(name, _)| is_meant(name))
+            .filter(|(name, _)| is_selected(name))
             .filter_map(|(name, plan)| Some((name, self.snapshot.topics.get(name)?, plan)))
             .collect();
 

@@ -22,7 +22,7 @@ use crate::types::TopicId;
 
 /// How far the mirror into one cluster has progressed with a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Phase {
+pub enum MirrorPhase {
     /// The mirror has never replicated this topic, though it may have replicated an earlier topic
     /// of the same name.
     #[default]
@@ -37,7 +37,7 @@ pub enum Phase {
     Stopped,
 }
 
-impl Phase {
+impl MirrorPhase {
     /// The phase that a site's `record` shows. `other` is the topic on the other cluster.
     fn of(site: &Site, record: &TopicValue, other: Log) -> Self {
         if record.desired != DesiredState::Stopped {
@@ -90,7 +90,7 @@ impl Phase {
 /// The state records of one site that still apply to a topic.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
-    pub(super) phase: Phase,
+    pub(super) phase: MirrorPhase,
     pub(super) turn: i32,
     pub(super) commands: Option<Commands>,
     pub(super) has_claim: bool,
@@ -116,7 +116,7 @@ impl Position {
             return Self::without_turn(site);
         };
 
-        let phase = Phase::of(site, record, other);
+        let phase = MirrorPhase::of(site, record, other);
         let has_claim = record.claim.is_some();
         if !phase.has_turn() {
             return Self {
@@ -156,9 +156,9 @@ impl Position {
         let is_standby = commands.is_some_and(|commands| commands.own.is_none());
         Self {
             phase: if is_standby {
-                Phase::Copying
+                MirrorPhase::Copying
             } else {
-                Phase::New
+                MirrorPhase::New
             },
             turn: commands.map_or(0, |commands| commands.turn),
             commands,
@@ -169,7 +169,7 @@ impl Position {
     /// The command that made this cluster active.
     pub(super) fn own(&self) -> Option<Promotion> {
         match self.phase {
-            Phase::Copying => None,
+            MirrorPhase::Copying => None,
             _ => self.commands?.own,
         }
     }
@@ -179,7 +179,7 @@ impl Position {
     }
 
     fn role(&self) -> Role {
-        if self.phase == Phase::Copying {
+        if self.phase == MirrorPhase::Copying {
             Role::Standby
         } else if self.phase.has_turn() || self.own().is_some() {
             Role::Active
@@ -205,8 +205,12 @@ impl Position {
 
     /// True if this site has made its cluster active, and the `other` site must have lost its state
     /// record of the topic.
-    pub(super) fn has_outlived(&self, other: &Self, its_state_topic: StateTopic) -> bool {
-        if self.phase != Phase::Stopped || other.role() != Role::Unassigned {
+    pub(super) fn detects_lost_records_of(
+        &self,
+        other: &Self,
+        its_state_topic: StateTopic,
+    ) -> bool {
+        if self.phase != MirrorPhase::Stopped || other.role() != Role::Unassigned {
             return false;
         }
 
@@ -289,7 +293,7 @@ impl Positions {
             && facts.source.record.is_none()
             && link != Link::Mutual
         {
-            theirs.phase = Phase::Stopped;
+            theirs.phase = MirrorPhase::Stopped;
             theirs.copied_into = topic_id;
         }
 
@@ -389,7 +393,7 @@ impl Positions {
         };
 
         // The other site cannot begin a later turn before it has read the end of this turn.
-        let ends_turn = outbids_stop || (ours.phase == Phase::Copying && turn > 0);
+        let ends_turn = outbids_stop || (ours.phase == MirrorPhase::Copying && turn > 0);
         let earlier_ms = ours.commands.and_then(|old| old.own).map(|old| old.time_ms);
         let promotion = Promotion {
             time_ms: earlier_ms.map_or(now_ms, |earlier| now_ms.max(earlier.saturating_add(1))),

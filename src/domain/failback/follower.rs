@@ -24,7 +24,7 @@ pub struct Choice<C> {
 
 /// The status of the chosen cluster after one poll of the sites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outlook {
+pub enum FollowerStatus {
     /// Nothing contradicts the choice, which includes the case that no site responds.
     Settled,
     Moving,
@@ -40,9 +40,11 @@ pub struct Follower<C> {
 
 impl<C: Clone + Ord> Follower<C> {
     /// Processes the answers of one poll, without the sites that are unreachable or have no answer.
-    pub fn observe(&mut self, answers: &[SiteAnswer<C>]) -> Outlook {
-        let highest_with = |is_meant: fn(&State<C>) -> bool| {
-            let fitting = answers.iter().filter(|one| is_meant(&one.answer.state));
+    pub fn observe(&mut self, answers: &[SiteAnswer<C>]) -> FollowerStatus {
+        let highest_with = |matches_state: fn(&State<C>) -> bool| {
+            let fitting = answers
+                .iter()
+                .filter(|one| matches_state(&one.answer.state));
             fitting.map(|one| one.answer.generation).max()
         };
         let named = highest_with(|state| matches!(state, State::Active(_)));
@@ -51,7 +53,7 @@ impl<C: Clone + Ord> Follower<C> {
 
         // A conflict is over once a site names a cluster with a higher generation.
         if conflict.is_some() && conflict >= named {
-            return Outlook::Conflict;
+            return FollowerStatus::Conflict;
         }
 
         let mut choices = Vec::from_iter(answers.iter().filter_map(named_choice));
@@ -60,10 +62,10 @@ impl<C: Clone + Ord> Follower<C> {
         choices.retain(|choice| Some(choice.generation) == highest);
 
         let Some(best) = choices.pop() else {
-            return moving.map_or(Outlook::Settled, |_| Outlook::Moving);
+            return moving.map_or(FollowerStatus::Settled, |_| FollowerStatus::Moving);
         };
         if choices.iter().any(|other| other.cluster != best.cluster) {
-            return Outlook::Conflict;
+            return FollowerStatus::Conflict;
         }
 
         // One site can be outdated. If both disagree with the choice, a generation was lost.
@@ -75,11 +77,11 @@ impl<C: Clone + Ord> Follower<C> {
         self.choice = Some(best);
 
         if dissenters.len() > 1 {
-            Outlook::Conflict
+            FollowerStatus::Conflict
         } else if moving >= highest {
-            Outlook::Moving
+            FollowerStatus::Moving
         } else {
-            Outlook::Settled
+            FollowerStatus::Settled
         }
     }
 }
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn only_a_higher_generation_changes_the_choice() {
-        use Outlook::{Conflict, Moving, Settled};
+        use FollowerStatus::{Conflict, Moving, Settled};
         let (east, west) = (State::Active("east"), State::Active("west"));
 
         let cases = [

@@ -104,7 +104,7 @@ impl CommonRecords {
     /// to have copied `offset`. The source's cleaner may have removed another record there: the
     /// control record of this stop, a record of its clients, or one of a copy that differed.
     #[doc(hidden)]
-    pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
+    pub fn is_after_reverse_stop(self, offset: i64) -> bool {
         self.reverse_stop().is_some_and(|end| offset >= end)
     }
 
@@ -241,7 +241,7 @@ impl OwnTurn {
     ) -> History {
         let last = self
             .round(ids)
-            .unwrap_or_else(|| self.of_earlier_owner(ids, recorded, was_copying));
+            .unwrap_or_else(|| self.turn_of_earlier_owner(ids, recorded, was_copying));
 
         // The log may have been truncated below the recorded end of the copy.
         let end_before_stop = self.end_before_stop.unwrap_or(log_end).min(log_end);
@@ -253,7 +253,7 @@ impl OwnTurn {
     }
 
     /// The turn that this owner stops without having compared both logs.
-    fn of_earlier_owner(
+    fn turn_of_earlier_owner(
         &self,
         ids: (TopicId, TopicId),
         recorded: Option<History>,

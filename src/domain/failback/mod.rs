@@ -12,6 +12,6 @@ pub mod paired_acls;
 pub mod planner;
 pub mod recreate;
 pub mod release;
-pub mod restraint;
+pub mod repair_guard;
 pub mod snapshot;
 pub mod transactions;

@@ -46,12 +46,12 @@ impl PairedAcls {
         source: &BTreeSet<AclRule>,
         destination: &BTreeSet<AclRule>,
         owned: &BTreeSet<AclRule>,
-        is_meant: impl Fn(&AclRule) -> bool,
+        matches_filter: impl Fn(&AclRule) -> bool,
     ) -> AclChanges {
         let rules: BTreeSet<_> = source.iter().chain(destination).chain(owned).collect();
         let mut changes = AclChanges::default();
         for rule in rules {
-            let is_selected = is_meant(rule);
+            let is_selected = matches_filter(rule);
             let is_at_source = is_selected && source.contains(rule);
             let is_at_destination = destination.contains(rule);
             let is_owned = owned.contains(rule);

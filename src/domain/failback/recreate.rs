@@ -21,7 +21,7 @@
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the
 //! coordinator removes the mark, and all owners compare both logs again.
 
-use crate::reasons::{Code, Reason, RepairObstacle, with_command};
+use crate::reasons::{BlockedRepair, Code, Reason, with_command};
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{Divergence, PartitionValue};
 use crate::types::TopicId;
@@ -109,19 +109,17 @@ impl PresentRepair<'_> {
                 .with_command(self.mirror, self.topic);
         }
 
-        let complete = |obstacle| with_command(obstacle, self.mirror, self.topic);
-        let (code, obstacle) = match self.repair {
+        let complete = |blocker| with_command(blocker, self.mirror, self.topic);
+        let (code, blocker) = match self.repair {
             Repair::Unhindered => return reason,
-            Repair::Waits(obstacle) => {
-                (Code::RepairWaits, RepairObstacle::Waits(complete(obstacle)))
-            }
-            Repair::GivenUp(obstacle) => (
+            Repair::Waits(blocker) => (Code::RepairWaits, BlockedRepair::Waits(complete(blocker))),
+            Repair::GivenUp(blocker) => (
                 Code::RepairGivenUp,
-                RepairObstacle::GivenUp(complete(obstacle)),
+                BlockedRepair::GivenUp(complete(blocker)),
             ),
         };
         Reason {
-            obstacle: Some(Box::new(obstacle)),
+            blocker: Some(Box::new(blocker)),
             ..reason.under_repair(code)
         }
     }

@@ -158,7 +158,7 @@ pub struct TopicFacts {
     pub held_configs: HeldConfigs,
     /// `truemirror start` began this turn.
     pub is_chosen: bool,
-    /// The topic has a [permit](crate::state_topic::permit::Permit) at the destination.
+    /// The topic has a [permit](crate::state_topic::permit::RepairPermit) at the destination.
     pub has_permit: bool,
     /// The cluster that stays active, if `truemirror finish` has ended the mirroring.
     pub finished_on: Option<Side>,

@@ -11,7 +11,7 @@ use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::Addition;
 
 /// A source whose metadata requests fail counts as down after this long without any response.
-pub const UNHEARD: Duration = Duration::from_secs(1);
+pub const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of listing the source for a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,11 +70,12 @@ impl Wait {
     pub fn is_over(self) -> Option<&'static str> {
         let unheard = self.unheard.unwrap_or(Duration::MAX);
         let has_answered = self.has_answered_command || unheard < self.lasted;
-        let is_silent = self.lasted > SILENT || (self.failed_listings > 1 && self.lasted > UNHEARD);
+        let is_unresponsive =
+            self.lasted > SILENT || (self.failed_listings > 1 && self.lasted > NO_RESPONSE_TIMEOUT);
 
         if self.is_abandoned {
             Some("an operator cancelled the wait")
-        } else if is_silent && !has_answered {
+        } else if is_unresponsive && !has_answered {
             Some("the source is unreachable")
         } else if self.lasted > RECORDS {
             Some("the partitions did not become MIRRORING within a minute")

@@ -23,7 +23,7 @@ use crate::types::{BrokerId, LeaderEpoch};
 
 /// The number of elections that an unreachable source may have had since its last response. Each
 /// failing broker causes one.
-const UNSEEN: i32 = 4;
+const UNSEEN_ELECTIONS: i32 = 4;
 
 /// The maximum increase of an epoch. Each step is a record in the destination's metadata log.
 const MOST_STEPS: i32 = 10_000;
@@ -48,7 +48,7 @@ pub struct Leadership {
 
 /// Why the epoch of a partition cannot rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum EpochBlocker {
     #[error("the partition has one replica, and an election needs two")]
     OneReplica,
     #[error("the partition has no leader")]
@@ -71,7 +71,7 @@ pub struct Election {
 
 /// The epoch that the copy needs. `is_current` says that the source has just shown its epoch.
 pub fn needed(source: LeaderEpoch, is_current: bool) -> LeaderEpoch {
-    let unseen = if is_current { 0 } else { UNSEEN };
+    let unseen = if is_current { 0 } else { UNSEEN_ELECTIONS };
     LeaderEpoch(source.0.max(0).saturating_add(unseen).saturating_add(1))
 }
 
@@ -82,13 +82,13 @@ impl Leadership {
     }
 
     /// Why elections cannot bring the partition to the `needed` epoch.
-    pub fn obstacle(&self, needed: LeaderEpoch) -> Option<Obstacle> {
+    pub fn blocker(&self, needed: LeaderEpoch) -> Option<EpochBlocker> {
         match self.steps_to(needed) {
             0 => None,
-            _ if self.replicas.len() < 2 => Some(Obstacle::OneReplica),
-            _ if self.leader.is_none() => Some(Obstacle::NoLeader),
-            _ if self.isr.len() < 2 => Some(Obstacle::NoFollower),
-            steps => (steps > MOST_STEPS).then_some(Obstacle::TooFar),
+            _ if self.replicas.len() < 2 => Some(EpochBlocker::OneReplica),
+            _ if self.leader.is_none() => Some(EpochBlocker::NoLeader),
+            _ if self.isr.len() < 2 => Some(EpochBlocker::NoFollower),
+            steps => (steps > MOST_STEPS).then_some(EpochBlocker::TooFar),
         }
     }
 
@@ -107,7 +107,7 @@ impl Leadership {
             return None;
         }
 
-        let reachable = needed.filter(|needed| self.obstacle(*needed).is_none());
+        let reachable = needed.filter(|needed| self.blocker(*needed).is_none());
         let steps = reachable.map_or(0, |needed| self.steps_to(needed));
         let may_lead = |id: &BrokerId| *id != leader && self.isr.contains(id);
         let (first, steps) = if may_lead(&origin.leader) {
@@ -160,7 +160,7 @@ pub fn to_record(
 
 /// The epoch that a consumer at the end of the copy sends. `before` is the source's last epoch
 /// before its `current` one, with its end.
-pub fn of_consumer(
+pub fn epoch_of_consumer(
     current: LeaderEpoch,
     before: Option<(LeaderEpoch, i64)>,
     copy_end: i64,
@@ -269,17 +269,21 @@ mod tests {
     fn only_a_partition_below_the_target_epoch_reports_a_blocker() {
         for (now, source, expected) in [
             (shown(1, 3, &[1], &[1]), 2, None),
-            (shown(1, 2, &[1], &[1]), 2, Some(Obstacle::OneReplica)),
-            (shown(-1, 0, &[1, 2], &[1]), 2, Some(Obstacle::NoLeader)),
-            (shown(1, 0, &[1, 2], &[1]), 2, Some(Obstacle::NoFollower)),
+            (shown(1, 2, &[1], &[1]), 2, Some(EpochBlocker::OneReplica)),
+            (shown(-1, 0, &[1, 2], &[1]), 2, Some(EpochBlocker::NoLeader)),
+            (
+                shown(1, 0, &[1, 2], &[1]),
+                2,
+                Some(EpochBlocker::NoFollower),
+            ),
             (shown(1, 0, &[1, 2], &[1, 2]), 9_999, None),
             (
                 shown(1, 0, &[1, 2], &[1, 2]),
                 i32::MAX,
-                Some(Obstacle::TooFar),
+                Some(EpochBlocker::TooFar),
             ),
         ] {
-            let found = now.obstacle(needed(LeaderEpoch(source), true));
+            let found = now.blocker(needed(LeaderEpoch(source), true));
             assert_eq!(found, expected, "{now:?}");
         }
         assert_eq!(needed(LeaderEpoch(2), false), LeaderEpoch(7));
@@ -296,7 +300,7 @@ mod tests {
     fn a_consumer_has_the_current_epoch_only_if_a_copied_record_has_it() {
         for (end_before, expected) in [(Some(99), 6), (Some(100), 2), (None, 6)] {
             let before = end_before.map(|end| (LeaderEpoch(2), end));
-            assert_eq!(of_consumer(LeaderEpoch(6), before, 100).0, expected);
+            assert_eq!(epoch_of_consumer(LeaderEpoch(6), before, 100).0, expected);
         }
     }
 }

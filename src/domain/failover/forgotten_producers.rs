@@ -67,7 +67,7 @@ pub fn deleted(watch: &mut SourceWatch) {
 
 /// Rotates sorted `logs` so that they begin at `first`. Rounds with a time limit then reach every
 /// log.
-pub fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
+pub fn rotate_to<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
     let before = logs.partition_point(|log| Some(name(log)) < first);
     logs.rotate_left(before);
 }
@@ -81,7 +81,7 @@ pub enum Successor {
     /// record only at its next append.
     Mirrors,
     /// A reverse mirror exists, but is not replicating. Both logs are identical below this offset.
-    Stands(i64),
+    NotMirroring(i64),
     /// Producers are supposed to use the source again: the topic has failed back, or another mirror
     /// replicates from there.
     HasReturned,
@@ -109,7 +109,7 @@ impl Successor {
                 let differs_at = divergence
                     .map(|divergence| divergence.offset)
                     .filter(|offset| *offset >= 0);
-                Self::Stands(differs_at.unwrap_or(history.copied_end))
+                Self::NotMirroring(differs_at.unwrap_or(history.copied_end))
             }
         }
     }
@@ -117,7 +117,7 @@ impl Successor {
 
 /// One check of a partition: which offsets to read, and how to interpret them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct PartitionCheck {
     /// The partition's state after the check, before the results of the reads are applied.
     next: WatchedPartition,
     /// The offsets to count.
@@ -129,7 +129,7 @@ pub struct Look {
     pub expects_copies: bool,
 }
 
-impl Look {
+impl PartitionCheck {
     /// Plans the check of a log that ends at `end`. `tail_start` is the end of the copy, if the
     /// source was unreachable during the stop.
     pub fn new(
@@ -140,8 +140,8 @@ impl Look {
     ) -> Self {
         let is_old_tail = watched.end < 0;
         // A log that ends at or below the first counted record has lost the counted records.
-        let is_cut = end <= watched.first_offset;
-        let kept = if is_cut {
+        let is_truncated = end <= watched.first_offset;
+        let kept = if is_truncated {
             WatchedPartition::at(end)
         } else {
             WatchedPartition { end, ..watched }
@@ -151,7 +151,7 @@ impl Look {
             Successor::Unseen if is_old_tail => (kept, tail_start.unwrap_or(end)),
             _ if is_old_tail => (kept, end),
             Successor::HasReturned => (WatchedPartition::at(watched.end.min(end)), end),
-            Successor::Stands(equal_end) => (kept, watched.end.max(equal_end)),
+            Successor::NotMirroring(equal_end) => (kept, watched.end.max(equal_end)),
             Successor::Unseen | Successor::Mirrors => (kept, watched.end),
         };
 
@@ -204,10 +204,10 @@ pub struct Written {
     pub records: i64,
 }
 
-/// The results of the reads of a [`Look`]. A long range is read only at both ends.
+/// The results of the reads of a [`PartitionCheck`]. A long range is read only at both ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// The producer of the first batch in [`Look::counted`].
+    /// The producer of the first batch in [`PartitionCheck::counted`].
     pub first_counted: Option<ProducerId>,
     pub head: Vec<Written>,
     /// The offsets between head and tail.
@@ -296,7 +296,7 @@ mod tests {
             (Some(6), [1, 3, 5]),
         ] {
             let mut logs = [1_i32, 3, 5];
-            go_on_at(&mut logs, first.as_ref(), |log| log);
+            rotate_to(&mut logs, first.as_ref(), |log| log);
             assert_eq!(logs, expected, "{first:?}");
         }
     }
@@ -342,7 +342,7 @@ mod tests {
             (Author::Itself, 2, Some(9), Mirroring, Successor::Unseen),
             (Author::Another, 2, None, Stopped, Successor::HasReturned),
             (Author::Reverse, 2, None, Mirroring, Successor::Mirrors),
-            (Author::Reverse, 2, None, Failed, Successor::Stands(7)),
+            (Author::Reverse, 2, None, Failed, Successor::NotMirroring(7)),
             (Author::Reverse, 2, Some(0), Stopped, Successor::HasReturned),
             (Author::Reverse, 1, Some(0), Stopped, Successor::Unseen),
         ] {
@@ -365,7 +365,7 @@ mod tests {
 
     #[test]
     fn a_check_for_late_writes_reads_only_new_unmirrored_offsets() {
-        use Successor::{Mirrors, Stands, Unseen};
+        use Successor::{Mirrors, NotMirroring, Unseen};
         let at = WatchedPartition::at;
         for (known, end, successor, tail_start, range, next) in [
             (at(-1), 15, Unseen, None, 15..15, at(15)),
@@ -373,11 +373,11 @@ mod tests {
             (at(-1), 15, Mirrors, Some(10), 15..15, at(15)),
             (at(15), 20, Unseen, Some(10), 15..20, at(20)),
             (at(15), 90, Mirrors, None, 15..90, at(15)),
-            (at(15), 90, Stands(80), None, 80..90, at(90)),
+            (at(15), 90, NotMirroring(80), None, 80..90, at(90)),
             (
                 alarmed(20, 5, 15),
                 20,
-                Stands(10),
+                NotMirroring(10),
                 None,
                 20..20,
                 alarmed(20, 5, 15),
@@ -392,7 +392,7 @@ mod tests {
                 alarmed(30, 5, 15),
             ),
         ] {
-            let look = Look::new(known, end, successor, tail_start);
+            let look = PartitionCheck::new(known, end, successor, tail_start);
             let found = (look.range.clone(), look.result(&Sample::default()));
             assert_eq!(found, (range, next), "{known:?} {successor:?}");
         }
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn a_late_write_during_failback_counts_until_a_mirrored_record_replaces_it() {
-        let look = |known| Look::new(known, 22, Successor::Mirrors, None);
+        let look = |known| PartitionCheck::new(known, 22, Successor::Mirrors, None);
         let written = Sample {
             head: vec![batch(OURS, 15, 5), batch(7, 20, 2)],
             ..Sample::default()
@@ -467,7 +467,7 @@ mod tests {
                 unread,
                 tail,
             };
-            let look = Look::new(known, 99, Successor::Unseen, Some(10));
+            let look = PartitionCheck::new(known, 99, Successor::Unseen, Some(10));
             assert_eq!(look.result(&sample), expected, "{sample:?}");
         }
     }

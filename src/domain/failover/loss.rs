@@ -31,7 +31,7 @@ pub struct Loss {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unknown {
     StatesUnread,
-    SourceSilent,
+    SourceUnresponsive,
     DestinationSilent,
     OtherSource,
     OtherPrefix,
@@ -81,7 +81,7 @@ impl Loss {
     pub fn with_unlisted(self, refresh_interval: Duration) -> Self {
         let unlisted = Self {
             unlisted_time: refresh_interval,
-            ..Self::new(Count::UNKNOWN, self.time, Unknown::SourceSilent)
+            ..Self::new(Count::UNKNOWN, self.time, Unknown::SourceUnresponsive)
         };
         [self, unlisted].into_iter().sum()
     }
@@ -162,7 +162,7 @@ impl Unknown {
     pub fn in_words(self, clusters: BySide<&str>) -> String {
         let words = match self {
             Self::StatesUnread => "a state topic has not been fully loaded",
-            Self::SourceSilent => return format!("{} is unreachable", clusters.source),
+            Self::SourceUnresponsive => return format!("{} is unreachable", clusters.source),
             Self::DestinationSilent => return format!("{} is unreachable", clusters.destination),
             Self::OtherSource => {
                 return format!(
@@ -190,7 +190,7 @@ mod tests {
 
     fn loss(least: i64, most: Option<i64>, millis: Option<u64>) -> Loss {
         let age = millis.map(Duration::from_millis);
-        Loss::new(Count { least, most }, age, Unknown::SourceSilent)
+        Loss::new(Count { least, most }, age, Unknown::SourceUnresponsive)
     }
 
     #[test]

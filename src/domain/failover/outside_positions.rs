@@ -46,7 +46,7 @@ impl OutsidePosition {
         }
     }
 
-    pub fn of_name(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let mut positions = Self::ALL.into_iter();
         positions.find(|position| position.name() == name)
     }
@@ -61,7 +61,7 @@ impl OutsidePosition {
     }
 
     /// Connect names the group of each sink `connect-` and the name of the connector.
-    pub fn of_group(group: GroupListing<'_>) -> Option<Self> {
+    pub fn from_group(group: GroupListing<'_>) -> Option<Self> {
         if group.group_type.eq_ignore_ascii_case("streams") {
             Some(Self::StreamsState)
         } else if group.protocol_type == "connect" || group.id.starts_with("connect-") {
@@ -75,7 +75,7 @@ impl OutsidePosition {
 
     /// Flink's sink appends its subtask and a counter to a prefix, and each sink has the subtask 0.
     /// The leader of a Connect cluster writes with the id `connect-cluster-` and its group.
-    pub fn of_transactional_id(id: &str) -> Option<Self> {
+    pub fn from_transactional_id(id: &str) -> Option<Self> {
         let is_of_first_subtask = id
             .rsplit_once("-0-")
             .is_some_and(|(_, counter)| counter.parse::<u64>().is_ok());
@@ -127,7 +127,7 @@ mod tests {
                 protocol_type,
                 group_type,
             };
-            assert_eq!(OutsidePosition::of_group(group), expected, "{id}");
+            assert_eq!(OutsidePosition::from_group(group), expected, "{id}");
         }
     }
 
@@ -140,7 +140,7 @@ mod tests {
             ("orders-0-east", None),
             ("orders-0", None),
         ] {
-            assert_eq!(OutsidePosition::of_transactional_id(id), expected, "{id}");
+            assert_eq!(OutsidePosition::from_transactional_id(id), expected, "{id}");
         }
     }
 }

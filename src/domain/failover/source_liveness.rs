@@ -28,8 +28,13 @@ pub const GROUPS_WAIT: Duration = Duration::from_millis(500);
 /// True if the source counted as down before the stop. `has_failed` says that the last request to
 /// it failed, which alone proves nothing: one connection can hang while fetches succeed. The source
 /// may also be back by now, so a stop still tries it once.
-pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {
-    has_failed && silent_for.is_some_and(|silent_for| silent_for > long_poll + REFUSED)
+pub fn is_known_dead(
+    has_failed: bool,
+    unresponsive_for: Option<Duration>,
+    long_poll: Duration,
+) -> bool {
+    has_failed
+        && unresponsive_for.is_some_and(|unresponsive_for| unresponsive_for > long_poll + REFUSED)
 }
 
 /// The latest evidence that the source is up.
@@ -60,9 +65,9 @@ impl Silence {
     /// True if a stop must continue without a source that has not responded to it. One dead broker
     /// is not enough, because its partitions get a new leader.
     pub fn is_gone(&self) -> bool {
-        let is_cluster_gone = self
-            .cluster
-            .is_some_and(|silent_for| silent_for.min(self.partition) > self.silence_limit());
+        let is_cluster_gone = self.cluster.is_some_and(|unresponsive_for| {
+            unresponsive_for.min(self.partition) > self.silence_limit()
+        });
         is_cluster_gone || self.has_had_full_wait()
     }
 

@@ -101,7 +101,7 @@ impl StoppedPartition {
 
     /// A sort key: first the records that are known to be missing, then those that may be.
     /// Unconfirmed offsets rank above both, so that a shortened list never leaves them out.
-    pub fn gravity(&self) -> impl Ord + use<> {
+    pub fn loss_rank(&self) -> impl Ord + use<> {
         let known = self.least_records.max(self.decided_records);
         let possible = self.most_records.unwrap_or(i64::MAX);
         (
@@ -114,7 +114,7 @@ impl StoppedPartition {
     }
 
     pub fn loss(&self) -> Loss {
-        self.loss_or(Unknown::SourceSilent)
+        self.loss_or(Unknown::SourceUnresponsive)
     }
 
     /// `unread` is the reason if the end of the original is unknown.
@@ -139,15 +139,17 @@ impl StoppedPartition {
     }
 
     /// True if the copy is, or may be, missing records.
-    pub fn falls_short(&self) -> bool {
+    pub fn may_be_missing_records(&self) -> bool {
         self.most_records != Some(0) || self.open_transactions > 0 || self.unconfirmed.is_some()
     }
 }
 
 impl StopNote {
     /// True if the stop has a result that an operator must acknowledge.
-    pub fn falls_short(&self) -> bool {
-        self.result.as_ref().is_some_and(StopResult::falls_short)
+    pub fn may_be_missing_records(&self) -> bool {
+        self.result
+            .as_ref()
+            .is_some_and(StopResult::may_be_missing_records)
     }
 }
 
@@ -155,23 +157,25 @@ impl StopResult {
     /// Keeps only the worst partitions of a huge topic, so that its note fits into a record.
     pub fn abridged(self) -> Self {
         let mut partitions = Vec::from_iter(self.partitions);
-        partitions.sort_by_key(|(_, partition)| Reverse(partition.gravity()));
+        partitions.sort_by_key(|(_, partition)| Reverse(partition.loss_rank()));
         let omitted = partitions.split_off(partitions.len().min(STORED_PARTITIONS));
 
         Self {
             partitions: partitions.into_iter().collect(),
-            omits_shortfalls: omitted.iter().any(|(_, partition)| partition.falls_short()),
+            omits_incomplete_partitions: omitted
+                .iter()
+                .any(|(_, partition)| partition.may_be_missing_records()),
             ..self
         }
     }
 
     pub fn loss(&self) -> Loss {
         let omitted = self
-            .omits_shortfalls
+            .omits_incomplete_partitions
             .then(|| Loss::unknown(Unknown::TooManyPartitions));
         let unread = match self.source {
             SourceAtEnd::Listed => Unknown::OriginalUnread,
-            SourceAtEnd::Silent | SourceAtEnd::Hindered => Unknown::SourceSilent,
+            SourceAtEnd::Unreachable | SourceAtEnd::Blocked => Unknown::SourceUnresponsive,
         };
         let losses = self
             .partitions
@@ -181,11 +185,11 @@ impl StopResult {
 
         match self.source {
             SourceAtEnd::Listed => of_copies,
-            SourceAtEnd::Silent if !self.partitions.is_empty() => {
+            SourceAtEnd::Unreachable if !self.partitions.is_empty() => {
                 of_copies.with_unlisted(self.refresh_interval)
             }
-            SourceAtEnd::Silent | SourceAtEnd::Hindered => {
-                let later_writes = Loss::unknown(Unknown::SourceSilent);
+            SourceAtEnd::Unreachable | SourceAtEnd::Blocked => {
+                let later_writes = Loss::unknown(Unknown::SourceUnresponsive);
                 [of_copies, later_writes].into_iter().sum()
             }
         }
@@ -197,16 +201,19 @@ impl StopResult {
     }
 
     /// True if the operator must be told about this result.
-    pub fn falls_short(&self) -> bool {
+    pub fn may_be_missing_records(&self) -> bool {
         self.source != SourceAtEnd::Listed
-            || self.partitions.values().any(StoppedPartition::falls_short)
+            || self
+                .partitions
+                .values()
+                .any(StoppedPartition::may_be_missing_records)
     }
 
     /// The upper bound of the records that the stop should have mirrored: they were decided before
     /// the stop, and the source is still up. PAUSED and FAILED partitions are excluded, because the
     /// operator knows that they are not mirrored.
-    pub fn owed_records(&self) -> i64 {
-        if self.source == SourceAtEnd::Silent {
+    pub fn avoidably_missing_records(&self) -> i64 {
+        if self.source == SourceAtEnd::Unreachable {
             return 0;
         }
 
@@ -266,7 +273,7 @@ mod tests {
             (given_up, tail(35, 19), "19 records"),
             (given_up, tail(10, 0), "at most 20 records"),
             (
-                reported(Ending::SourceSilent, None),
+                reported(Ending::SourceUnresponsive, None),
                 tail(35, 19),
                 "at least 19 records (a mirrored topic may have diverged from its source)",
             ),
@@ -287,7 +294,7 @@ mod tests {
 
     #[test]
     fn only_stable_records_on_a_reachable_source_count_as_avoidable_loss() {
-        use SourceAtEnd::{Hindered, Listed, Silent};
+        use SourceAtEnd::{Blocked, Listed, Unreachable};
 
         let later_writes = StoppedPartition {
             most_records: Some(5),
@@ -295,9 +302,9 @@ mod tests {
         };
         for (partition, source, expected) in [
             (reported(Ending::GivenUp, Some(30)), Listed, 20),
-            (reported(Ending::SourceSilent, None), Listed, 20),
-            (reported(Ending::SourceSilent, None), Silent, 0),
-            (reported(Ending::SourceSilent, None), Hindered, 20),
+            (reported(Ending::SourceUnresponsive, None), Listed, 20),
+            (reported(Ending::SourceUnresponsive, None), Unreachable, 0),
+            (reported(Ending::SourceUnresponsive, None), Blocked, 20),
             (reported(Ending::Halted, Some(30)), Listed, 0),
             (later_writes, Listed, 0),
         ] {
@@ -306,8 +313,8 @@ mod tests {
                 partitions: [(0, partition)].into(),
                 ..StopResult::default()
             };
-            assert_eq!(result.owed_records(), expected, "{result:?}");
-            assert!(result.falls_short(), "{result:?}");
+            assert_eq!(result.avoidably_missing_records(), expected, "{result:?}");
+            assert!(result.may_be_missing_records(), "{result:?}");
         }
     }
 
@@ -354,7 +361,7 @@ mod tests {
                 ..StopResult::default()
             };
             assert_eq!(result.loss().records(), Count::UNKNOWN);
-            assert!(result.falls_short());
+            assert!(result.may_be_missing_records());
         }
     }
 
@@ -365,7 +372,7 @@ mod tests {
                 0,
                 StoppedPartition {
                     least_records,
-                    ..StoppedPartition::at(10, Ending::SourceSilent)
+                    ..StoppedPartition::at(10, Ending::SourceUnresponsive)
                 },
             )]
             .into(),

@@ -61,30 +61,30 @@ pub enum Event {
     Fenced,
     /// The consumer offsets are in sync, and the source's transaction coordinators have no open
     /// transaction in the topics.
-    Committed,
+    OffsetsSynced,
     /// Further topics have joined the switch.
     Added,
     /// A retriable error.
     Waiting(String),
     /// The source does not respond.
-    Silent(String),
+    Unresponsive(String),
     /// The switch cannot continue.
-    Obstacle(String),
+    Blocker(String),
 }
 
 /// The next action of a switch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
+pub enum SwitchAction {
     /// Read states and ends now.
     Read,
     /// Read them after a pause.
     ReadLater,
     /// Check that truemirror has the permissions for the switch.
-    CheckRights,
+    CheckPermissions,
     /// Deny writes at the source.
     Fence,
     /// Sync the final consumer offsets.
-    CopyCommits,
+    SyncOffsets,
     /// Stop the topics: the copy has every record.
     Stop,
     GiveUp(String),
@@ -170,15 +170,15 @@ impl Progress {
         self.step
     }
 
-    /// Why the step is waiting. After [`Task::Stop`], what it gave up waiting for.
+    /// Why the step is waiting. After [`SwitchAction::Stop`], what it gave up waiting for.
     pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
 
     /// The action to take when the switch times out.
-    pub fn timed_out(&self) -> Task {
+    pub fn timed_out(&self) -> SwitchAction {
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
-        Task::GiveUp(format!(
+        SwitchAction::GiveUp(format!(
             "timed out after {:?} at the step \"{}\"{}",
             self.timeout,
             self.step.words(self.fence),
@@ -187,17 +187,17 @@ impl Progress {
     }
 
     /// Takes the result of the last action, and returns the next action.
-    pub fn on(&mut self, event: Event, now: Duration) -> Task {
-        if !matches!(event, Event::Silent(_)) {
+    pub fn on(&mut self, event: Event, now: Duration) -> SwitchAction {
+        if !matches!(event, Event::Unresponsive(_)) {
             self.heard_at = now;
         }
 
         let task = match event {
-            Event::Obstacle(reason) => return Task::GiveUp(reason),
-            Event::Silent(reason) if now.saturating_sub(self.heard_at) >= SILENT => {
-                return Task::GiveUp(reason);
+            Event::Blocker(reason) => return SwitchAction::GiveUp(reason),
+            Event::Unresponsive(reason) if now.saturating_sub(self.heard_at) >= SILENT => {
+                return SwitchAction::GiveUp(reason);
             }
-            Event::Silent(reason) | Event::Waiting(reason) => {
+            Event::Unresponsive(reason) | Event::Waiting(reason) => {
                 self.step = self.step.min(SwitchStep::Commits);
                 self.wait(reason)
             }
@@ -206,42 +206,46 @@ impl Progress {
             }
             // The fence is set only after the check, so that producers are not blocked for a switch
             // that cannot complete. A switch that gives up removes the fence again.
-            Event::Read { .. } if self.fence && !self.is_fenced => Task::Fence,
+            Event::Read { .. } if self.fence && !self.is_fenced => SwitchAction::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             // The baseline of the check stays: if no end has moved since, the source has been quiet
             // for all of that time.
             Event::Allowed => {
                 self.step = SwitchStep::Quiet;
-                if self.fence { Task::Fence } else { Task::Read }
+                if self.fence {
+                    SwitchAction::Fence
+                } else {
+                    SwitchAction::Read
+                }
             }
             Event::Fenced => {
                 self.is_fenced = true;
                 self.baseline = None;
-                Task::Read
+                SwitchAction::Read
             }
             Event::Added => {
                 self.step = self.step.min(SwitchStep::Quiet);
                 self.is_fenced = false;
                 self.baseline = None;
-                Task::Read
+                SwitchAction::Read
             }
-            Event::Committed => {
+            Event::OffsetsSynced => {
                 self.step = SwitchStep::Compare;
                 self.reason = None;
-                Task::Read
+                SwitchAction::Read
             }
         };
 
         match task {
-            Task::GiveUp(_) => task,
+            SwitchAction::GiveUp(_) => task,
             _ if now >= self.timeout => self.timed_out(),
             _ => task,
         }
     }
 
-    fn wait(&mut self, reason: String) -> Task {
+    fn wait(&mut self, reason: String) -> SwitchAction {
         self.reason = Some(reason);
-        Task::ReadLater
+        SwitchAction::ReadLater
     }
 
     /// The first ends that were read become the baseline.
@@ -254,7 +258,7 @@ impl Progress {
 
     /// A busy source always has young transactions and some lag. So only the records at the start
     /// of the check count.
-    fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> Task {
+    fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> SwitchAction {
         let baseline = self.baseline(logs, now);
         let is_late = asked_at.saturating_sub(baseline.known_since) >= CATCH_UP;
         let goal = |name: &TopicPartition| baseline.logs.get(name).map_or(0, |ends| ends.end);
@@ -271,19 +275,19 @@ impl Progress {
             }
             (None, None) => {
                 self.reason = None;
-                return Task::CheckRights;
+                return SwitchAction::CheckPermissions;
             }
         };
 
         if is_late {
-            Task::GiveUp(reason)
+            SwitchAction::GiveUp(reason)
         } else {
             self.wait(reason)
         }
     }
 
     /// Advances from `Quiet` toward the stop, as far as these end offsets allow.
-    fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> Task {
+    fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> SwitchAction {
         let baseline = self.baseline(&logs, now);
         let still_for = asked_at.saturating_sub(baseline.known_since);
         let has_moved = |name: &TopicPartition, ends: &SwitchEnds| {
@@ -304,7 +308,7 @@ impl Progress {
         let quiet_time = if self.fence { SETTLE } else { QUIET };
         if still_for < quiet_time {
             self.step = SwitchStep::Quiet;
-            return Task::ReadLater;
+            return SwitchAction::ReadLater;
         }
 
         // The copy may end with the control record of an earlier stop.
@@ -315,11 +319,11 @@ impl Progress {
             return self.wait(unequal.unequal_reason(&self.source));
         }
 
-        self.copy_commits_or_stop(&logs, now)
+        self.sync_offsets_or_stop(&logs, now)
     }
 
     /// The partitions with these `names` have received records, so the quiet period starts again.
-    fn restart_quiet(&mut self, names: &str, logs: Logs, now: Duration) -> Task {
+    fn restart_quiet(&mut self, names: &str, logs: Logs, now: Duration) -> SwitchAction {
         self.step = SwitchStep::Quiet;
         self.baseline = Some(Baseline {
             known_since: now,
@@ -340,7 +344,7 @@ impl Progress {
 
     /// The source is quiet, and the copy has every record. The stop follows only in `Compare`, when
     /// the consumer offsets have been synced and no end offset has moved since.
-    fn copy_commits_or_stop(&mut self, logs: &Logs, now: Duration) -> Task {
+    fn sync_offsets_or_stop(&mut self, logs: &Logs, now: Duration) -> SwitchAction {
         let is_unrecorded =
             |ends: &SwitchEnds| ends.recorded.is_some_and(|recorded| recorded < ends.end);
         let unrecorded = Laggards::find(logs, |_, ends| is_unrecorded(ends)).map(|laggards| {
@@ -351,19 +355,19 @@ impl Progress {
             // Groups can commit during the wait.
             self.step = SwitchStep::Commits;
             self.reason = unrecorded;
-            return Task::ReadLater;
+            return SwitchAction::ReadLater;
         }
 
         if self.step == SwitchStep::Compare {
             self.reason = unrecorded;
-            return Task::Stop;
+            return SwitchAction::Stop;
         }
 
         if self.step != SwitchStep::Commits {
             self.reason = None;
         }
         self.step = SwitchStep::Commits;
-        Task::CopyCommits
+        SwitchAction::SyncOffsets
     }
 
     /// A failback needs the end offset of each copy. If both the mirroring process and the source
@@ -401,7 +405,7 @@ mod tests {
     }
 
     /// Reads the last stable offset, the log end and the end of the copy.
-    fn read(progress: &mut Progress, at: u64, ends: [i64; 3]) -> Task {
+    fn read(progress: &mut Progress, at: u64, ends: [i64; 3]) -> SwitchAction {
         read_recorded(progress, at, ends, None)
     }
 
@@ -410,7 +414,7 @@ mod tests {
         at: u64,
         [stable, end, copied]: [i64; 3],
         recorded: Option<i64>,
-    ) -> Task {
+    ) -> SwitchAction {
         let ends = SwitchEnds {
             stable,
             end,
@@ -422,18 +426,18 @@ mod tests {
         progress.on(Event::Read { asked_at, logs }, asked_at)
     }
 
-    fn gives_up(task: &Task, words: &str) -> bool {
-        matches!(task, Task::GiveUp(reason) if reason.contains(words))
+    fn gives_up(task: &SwitchAction, words: &str) -> bool {
+        matches!(task, SwitchAction::GiveUp(reason) if reason.contains(words))
     }
 
     /// A fenced switch that has synced the consumer offsets at end offset 10.
     fn at_compare() -> Progress {
         let mut switch = progress(Quiet, true);
-        assert_eq!(read(&mut switch, 0, [10; 3]), Task::Fence);
-        assert_eq!(switch.on(Event::Fenced, ms(0)), Task::Read);
-        assert_eq!(read(&mut switch, 0, [10; 3]), Task::ReadLater);
-        assert_eq!(read(&mut switch, 250, [10; 3]), Task::CopyCommits);
-        assert_eq!(switch.on(Event::Committed, ms(300)), Task::Read);
+        assert_eq!(read(&mut switch, 0, [10; 3]), SwitchAction::Fence);
+        assert_eq!(switch.on(Event::Fenced, ms(0)), SwitchAction::Read);
+        assert_eq!(read(&mut switch, 0, [10; 3]), SwitchAction::ReadLater);
+        assert_eq!(read(&mut switch, 250, [10; 3]), SwitchAction::SyncOffsets);
+        assert_eq!(switch.on(Event::OffsetsSynced, ms(300)), SwitchAction::Read);
         switch
     }
 
@@ -445,10 +449,10 @@ mod tests {
             ([99, 99, 9], Some("the lag is too large")),
         ] {
             let mut switch = progress(Check, false);
-            assert_eq!(read(&mut switch, 0, [5, 10, 5]), Task::ReadLater);
+            assert_eq!(read(&mut switch, 0, [5, 10, 5]), SwitchAction::ReadLater);
             let task = read(&mut switch, 5_000, ends);
             match refusal {
-                None => assert_eq!(task, Task::CheckRights),
+                None => assert_eq!(task, SwitchAction::CheckPermissions),
                 Some(words) => assert!(gives_up(&task, words), "{task:?}"),
             }
         }
@@ -457,13 +461,16 @@ mod tests {
     #[test]
     fn the_check_counts_toward_the_quiet_period_if_no_end_offset_moved() {
         for (at, end, task) in [
-            (2_999, 10, Task::ReadLater),
-            (3_000, 10, Task::CopyCommits),
-            (9_000, 11, Task::ReadLater),
+            (2_999, 10, SwitchAction::ReadLater),
+            (3_000, 10, SwitchAction::SyncOffsets),
+            (9_000, 11, SwitchAction::ReadLater),
         ] {
             let mut switch = progress(Check, false);
-            assert_eq!(read(&mut switch, 0, [10; 3]), Task::CheckRights);
-            assert_eq!(switch.on(Event::Allowed, ms(at)), Task::Read);
+            assert_eq!(
+                read(&mut switch, 0, [10; 3]),
+                SwitchAction::CheckPermissions
+            );
+            assert_eq!(switch.on(Event::Allowed, ms(at)), SwitchAction::Read);
             assert_eq!(read(&mut switch, at, [end; 3]), task, "{at} {end}");
         }
     }
@@ -471,27 +478,30 @@ mod tests {
     #[test]
     fn a_switch_always_waits_briefly_after_setting_the_write_fence() {
         let mut switch = progress(Check, true);
-        assert_eq!(read(&mut switch, 0, [10; 3]), Task::CheckRights);
-        assert_eq!(switch.on(Event::Allowed, ms(9_000)), Task::Fence);
-        assert_eq!(switch.on(Event::Fenced, ms(9_000)), Task::Read);
+        assert_eq!(
+            read(&mut switch, 0, [10; 3]),
+            SwitchAction::CheckPermissions
+        );
+        assert_eq!(switch.on(Event::Allowed, ms(9_000)), SwitchAction::Fence);
+        assert_eq!(switch.on(Event::Fenced, ms(9_000)), SwitchAction::Read);
 
-        assert_eq!(read(&mut switch, 9_000, [10; 3]), Task::ReadLater);
-        assert_eq!(read(&mut switch, 9_250, [10; 3]), Task::CopyCommits);
+        assert_eq!(read(&mut switch, 9_000, [10; 3]), SwitchAction::ReadLater);
+        assert_eq!(read(&mut switch, 9_250, [10; 3]), SwitchAction::SyncOffsets);
     }
 
     #[test]
     fn a_switch_completes_only_when_end_offsets_match_and_have_not_moved() {
         for (ends, task, step) in [
-            ([10, 10, 10], Task::Stop, Compare),
+            ([10, 10, 10], SwitchAction::Stop, Compare),
             // The control record of an earlier stop.
-            ([10, 10, 11], Task::Stop, Compare),
-            ([10, 10, 12], Task::ReadLater, Records),
-            ([10, 10, 9], Task::ReadLater, Records),
+            ([10, 10, 11], SwitchAction::Stop, Compare),
+            ([10, 10, 12], SwitchAction::ReadLater, Records),
+            ([10, 10, 9], SwitchAction::ReadLater, Records),
             // A record that only the leader has.
-            ([10, 11, 10], Task::ReadLater, Quiet),
+            ([10, 11, 10], SwitchAction::ReadLater, Quiet),
             // A late record or a marker, already copied: groups may have read it.
-            ([11, 11, 11], Task::ReadLater, Quiet),
-            ([9, 10, 10], Task::ReadLater, Quiet),
+            ([11, 11, 11], SwitchAction::ReadLater, Quiet),
+            ([9, 10, 10], SwitchAction::ReadLater, Quiet),
         ] {
             let mut switch = at_compare();
             let found = read(&mut switch, 400, ends);
@@ -503,17 +513,17 @@ mod tests {
     fn a_switch_waits_a_limited_time_for_end_offsets_to_be_recorded() {
         // The time of the first comparison, and of the second with its recorded end.
         for (first_at, at, recorded, task) in [
-            (400, 500, 10, Task::Stop),
-            (400, 5_399, 9, Task::ReadLater),
-            (400, 5_400, 9, Task::Stop),
+            (400, 500, 10, SwitchAction::Stop),
+            (400, 5_399, 9, SwitchAction::ReadLater),
+            (400, 5_400, 9, SwitchAction::Stop),
             // The time limit is 60 s.
-            (58_000, 59_000, 9, Task::Stop),
+            (58_000, 59_000, 9, SwitchAction::Stop),
         ] {
             let mut switch = at_compare();
             let first = read_recorded(&mut switch, first_at, [10; 3], Some(9));
-            assert_eq!(first, Task::ReadLater);
-            assert_eq!(read(&mut switch, at, [10; 3]), Task::CopyCommits);
-            assert_eq!(switch.on(Event::Committed, ms(at)), Task::Read);
+            assert_eq!(first, SwitchAction::ReadLater);
+            assert_eq!(read(&mut switch, at, [10; 3]), SwitchAction::SyncOffsets);
+            assert_eq!(switch.on(Event::OffsetsSynced, ms(at)), SwitchAction::Read);
             let second = read_recorded(&mut switch, at, [10; 3], Some(recorded));
             assert_eq!(second, task, "{first_at} {at} {recorded}");
             assert_eq!(switch.reason().is_some(), recorded < 10);
@@ -527,12 +537,16 @@ mod tests {
         let mut switch = at_compare();
         for at in [400, 450, 5_399] {
             let task = read_recorded(&mut switch, at, [10; 3], Some(9));
-            assert_eq!((task, switch.step()), (Task::ReadLater, Commits), "{at}");
+            assert_eq!(
+                (task, switch.step()),
+                (SwitchAction::ReadLater, Commits),
+                "{at}"
+            );
             let wanted = "the process that mirrors t-0 has not recorded its end offset";
             assert_eq!(switch.reason(), Some(wanted));
         }
         let task = read_recorded(&mut switch, 5_400, [10; 3], Some(9));
-        assert_eq!(task, Task::CopyCommits);
+        assert_eq!(task, SwitchAction::SyncOffsets);
     }
 
     #[test]
@@ -540,17 +554,20 @@ mod tests {
         let mut switch = at_compare();
         assert_eq!(
             read_recorded(&mut switch, 400, [10; 3], Some(9)),
-            Task::ReadLater
+            SwitchAction::ReadLater
         );
-        assert_eq!(read(&mut switch, 6_000, [11; 3]), Task::ReadLater);
+        assert_eq!(read(&mut switch, 6_000, [11; 3]), SwitchAction::ReadLater);
         assert_eq!(
             read_recorded(&mut switch, 6_250, [11; 3], Some(10)),
-            Task::CopyCommits
+            SwitchAction::SyncOffsets
         );
-        assert_eq!(switch.on(Event::Committed, ms(6_300)), Task::Read);
+        assert_eq!(
+            switch.on(Event::OffsetsSynced, ms(6_300)),
+            SwitchAction::Read
+        );
         assert_eq!(
             read_recorded(&mut switch, 6_300, [11; 3], Some(10)),
-            Task::ReadLater
+            SwitchAction::ReadLater
         );
     }
 
@@ -558,9 +575,9 @@ mod tests {
     fn without_a_fence_the_source_must_be_quiet_for_seconds() {
         let mut switch = progress(Compare, false);
         for (at, end) in [(0, 1), (2_000, 2), (4_999, 2)] {
-            assert_eq!(read(&mut switch, at, [end; 3]), Task::ReadLater);
+            assert_eq!(read(&mut switch, at, [end; 3]), SwitchAction::ReadLater);
         }
-        assert_eq!(read(&mut switch, 5_000, [2; 3]), Task::CopyCommits);
+        assert_eq!(read(&mut switch, 5_000, [2; 3]), SwitchAction::SyncOffsets);
         assert_eq!(switch.step(), Commits);
         let task = read(&mut switch, 60_000, [3; 3]);
         assert!(
@@ -573,10 +590,10 @@ mod tests {
     fn a_switch_fences_new_topics_and_syncs_offsets_again_after_an_error() {
         let mut switch = at_compare();
         switch.on(Event::Added, ms(400));
-        assert_eq!(read(&mut switch, 500, [10; 3]), Task::Fence);
+        assert_eq!(read(&mut switch, 500, [10; 3]), SwitchAction::Fence);
         let mut switch = at_compare();
         switch.on(Event::Waiting("election".into()), ms(400));
-        assert_eq!(read(&mut switch, 500, [10; 3]), Task::CopyCommits);
+        assert_eq!(read(&mut switch, 500, [10; 3]), SwitchAction::SyncOffsets);
     }
 
     /// Each change of step writes a state record, and hides the reason.
@@ -586,20 +603,23 @@ mod tests {
         for at in [400, 500] {
             switch.on(Event::Waiting("open".into()), ms(at));
             assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
-            assert_eq!(read(&mut switch, at, [10; 3]), Task::CopyCommits);
+            assert_eq!(read(&mut switch, at, [10; 3]), SwitchAction::SyncOffsets);
             assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
         }
         // The marker of the transaction.
-        assert_eq!(switch.on(Event::Committed, ms(600)), Task::Read);
-        assert_eq!(read(&mut switch, 600, [11, 11, 10]), Task::ReadLater);
+        assert_eq!(switch.on(Event::OffsetsSynced, ms(600)), SwitchAction::Read);
+        assert_eq!(
+            read(&mut switch, 600, [11, 11, 10]),
+            SwitchAction::ReadLater
+        );
         assert_eq!(switch.step(), Quiet);
     }
 
     #[test]
     fn an_unreachable_source_aborts_the_switch() {
         let mut switch = at_compare();
-        let mut silent = |at| switch.on(Event::Silent("silent".into()), ms(at));
-        assert_eq!(silent(10_000), Task::ReadLater);
+        let mut silent = |at| switch.on(Event::Unresponsive("silent".into()), ms(at));
+        assert_eq!(silent(10_000), SwitchAction::ReadLater);
         assert!(gives_up(&silent(10_300), "silent"));
     }
 }

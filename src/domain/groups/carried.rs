@@ -4,17 +4,17 @@
 //!
 //! A group of the same name may run on the original's cluster, and a carried offset could make it
 //! skip records. The state topic therefore always lists the carried offsets exactly. It never uses
-//! the wildcard of [`own_commits`](super::own_commits), so a busy group costs one state record per
+//! the wildcard of [`own_offsets`](super::own_offsets), so a busy group costs one state record per
 //! sync round.
 
 use std::ops::RangeInclusive;
 
-use super::own_commits::TopicOffsets;
+use super::own_offsets::TopicOffsets;
 use crate::state_topic::group_records::OwnCommits;
 
 /// Why offsets in a copy cannot safely be applied to its original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hindrance {
+pub enum CarryBlocker {
     /// The original has records before the start of the copy, which no consumer of the copy has
     /// seen.
     LateStart,
@@ -33,11 +33,11 @@ pub struct CopyAndOriginal {
 
 impl CopyAndOriginal {
     /// The blocker that the offsets alone reveal. The original must be read after the copy.
-    pub fn hindrance(&self) -> Option<Hindrance> {
+    pub fn blocker(&self) -> Option<CarryBlocker> {
         if *self.original.start() < self.first_copied {
-            Some(Hindrance::LateStart)
+            Some(CarryBlocker::LateStart)
         } else if self.copy.end() > self.original.end() {
-            Some(Hindrance::Differs)
+            Some(CarryBlocker::Differs)
         } else {
             None
         }
@@ -61,22 +61,22 @@ pub fn original_names(copy: &str) -> impl Iterator<Item = &str> {
 
 /// True if a client has committed an offset in any partition of the original. The group then runs
 /// there independently, and also decides where it starts in the other partitions.
-pub fn runs_by_itself(record: &OwnCommits, at_original: &TopicOffsets) -> bool {
-    let mut commits = at_original.iter();
-    commits.any(|(partition, offset)| !record.has(*partition, *offset))
+pub fn has_client_offsets(record: &OwnCommits, at_original: &TopicOffsets) -> bool {
+    let mut consumer_offsets = at_original.iter();
+    consumer_offsets.any(|(partition, offset)| !record.has(*partition, *offset))
 }
 
-/// The state record to write before committing `commits`. It lists these offsets, and the earlier
+/// The state record to write before committing `consumer_offsets`. It lists these offsets, and the earlier
 /// carried offsets that the original still has.
 pub fn next_record(
     record: &OwnCommits,
     at_original: &TopicOffsets,
-    commits: &TopicOffsets,
+    consumer_offsets: &TopicOffsets,
 ) -> OwnCommits {
     let mut next = record.clone();
     next.offsets
         .retain(|(partition, offset)| at_original.get(partition) == Some(offset));
-    next.offsets.extend(commits.clone());
+    next.offsets.extend(consumer_offsets.clone());
     next
 }
 
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn an_offset_synced_back_is_clamped_to_both_logs_and_skips_no_record() {
-        use Hindrance::{Differs, LateStart};
+        use CarryBlocker::{Differs, LateStart};
         for (copy, original, first_copied, committed, wanted) in [
             (0..=100, 0..=110, 0, 70, Ok(70)),
             (0..=100, 0..=110, 0, 105, Ok(100)),
@@ -101,7 +101,7 @@ mod tests {
                 first_copied,
             };
             let found = logs
-                .hindrance()
+                .blocker()
                 .map_or_else(|| Ok(logs.carried_offset(committed)), Err);
             assert_eq!(found, wanted, "{logs:?}");
         }
@@ -119,8 +119,8 @@ mod tests {
         let at = |offset| TopicOffsets::from([(0, offset)]);
         let none = TopicOffsets::new();
         let mut record = OwnCommits::default();
-        assert!(!runs_by_itself(&record, &none));
-        assert!(runs_by_itself(&record, &at(5)));
+        assert!(!has_client_offsets(&record, &none));
+        assert!(has_client_offsets(&record, &at(5)));
 
         // However busy the group is, an offset committed by a client is recognized.
         record = next_record(&record, &none, &at(10));
@@ -128,9 +128,9 @@ mod tests {
             record = next_record(&record, &at(offset - 1), &at(offset));
             assert_eq!(record.offsets, [(0, offset - 1), (0, offset)].into());
         }
-        assert!(!runs_by_itself(&record, &at(28)) && !runs_by_itself(&record, &at(29)));
-        assert!(runs_by_itself(&record, &at(30)));
-        assert!(runs_by_itself(&record, &[(0, 29), (1, 3)].into()));
+        assert!(!has_client_offsets(&record, &at(28)) && !has_client_offsets(&record, &at(29)));
+        assert!(has_client_offsets(&record, &at(30)));
+        assert!(has_client_offsets(&record, &[(0, 29), (1, 3)].into()));
 
         assert_eq!(next_record(&record, &at(30), &none), OwnCommits::default());
     }

@@ -3,7 +3,7 @@
 
 pub mod carried;
 pub mod marks;
-pub mod own_commits;
+pub mod own_offsets;
 pub mod repairs;
 pub mod shares;
 
@@ -103,9 +103,9 @@ pub fn config_changes(
 
 /// True if a switch or failover must move a synced group to the `start` of a log. With a lower
 /// offset on the `destination`, or none, its consumers would apply `auto.offset.reset`. If the
-/// final offsets `are_copied`, a group without an offset has none on the source either.
-pub fn goes_to_start(destination: Option<i64>, start: i64, are_copied: bool) -> bool {
-    destination.map_or(!are_copied, |offset| offset < start)
+/// final offsets `are_synced`, a group without an offset has none on the source either.
+pub fn needs_reset_to_start(destination: Option<i64>, start: i64, are_synced: bool) -> bool {
+    destination.map_or(!are_synced, |offset| offset < start)
 }
 
 #[cfg(test)]

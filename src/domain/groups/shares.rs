@@ -59,8 +59,8 @@ impl ShareReading {
         let lag_before = self.before.and_then(|before| before.lag);
         let least_lag = lag_before.min(self.after.lag).unwrap_or(0);
         let most_repeats = self.high_watermark.map(|end| {
-            let behind_position = end.saturating_sub(position);
-            behind_position.saturating_sub(least_lag).max(0)
+            let after_position = end.saturating_sub(position);
+            after_position.saturating_sub(least_lag).max(0)
         });
 
         ShareProgress {

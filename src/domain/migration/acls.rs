@@ -101,7 +101,7 @@ impl ActiveTopics {
         acls: BySide<&'a BTreeSet<AclRule>>,
         copied: &BTreeSet<AclRule>,
     ) -> Withheld<'a> {
-        let is_in_doubt =
+        let is_ambiguous =
             |rule: &&AclRule| self.users(rule) != Users::Staying && !names_one_topic(rule);
         let removed = acls
             .destination
@@ -113,8 +113,8 @@ impl ActiveTopics {
             .filter(|rule| rule.permission == Permission::Deny && !copied.contains(rule));
 
         Withheld {
-            removals: removed.filter(is_in_doubt).collect(),
-            denials: denials.filter(is_in_doubt).collect(),
+            removals: removed.filter(is_ambiguous).collect(),
+            denials: denials.filter(is_ambiguous).collect(),
         }
     }
 }

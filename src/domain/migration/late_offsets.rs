@@ -49,7 +49,7 @@ impl LateOffset {
         if !self.is_ahead_on_old() {
             return Carry::default();
         }
-        if let Some(cause) = self.obstacle(facts) {
+        if let Some(cause) = self.blocker(facts) {
             return Carry {
                 commit: None,
                 left_out: Some(cause),
@@ -64,7 +64,7 @@ impl LateOffset {
     }
 
     /// A missing offset has not changed: Kafka expires the copied offsets after a week.
-    fn obstacle(self, facts: CarryFacts) -> Option<LeftOut> {
+    fn blocker(self, facts: CarryFacts) -> Option<LeftOut> {
         if !facts.is_switched {
             Some(LeftOut::NotSwitched)
         } else if facts.has_members_on_new {

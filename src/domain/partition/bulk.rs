@@ -53,7 +53,7 @@ const REPLICA_LIMIT_OF_STOP: Duration = Duration::from_secs(30);
 pub const ROLL_MS: i64 = 2;
 
 /// Why the holes after the horizon are filled with control records.
-pub const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest \
+pub const PAST_HORIZON: &str = "a bulk fill ends at the first record that has the latest \
                                   timestamp of the log, lies in the future, or is younger than \
                                   min.compaction.lag.ms";
 
@@ -61,7 +61,7 @@ pub const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Checked {
     Horizon(i64),
-    Obstacle(String),
+    Blocker(String),
 }
 
 /// The batches that may go into a segment with fillers.
@@ -180,7 +180,7 @@ pub struct Bulk<T> {
     /// The partition copies under LOG_TRUNCATION.
     is_wanted: bool,
     /// Why control records fill the holes.
-    obstacle: Option<String>,
+    blocker: Option<String>,
     /// Most partitions have none.
     run: Option<Box<StageProgress<T>>>,
 }
@@ -222,7 +222,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     pub fn new() -> Self {
         Self {
             is_wanted: false,
-            obstacle: None,
+            blocker: None,
             run: None,
         }
     }
@@ -247,8 +247,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         self.run.is_some()
     }
 
-    pub fn obstacle(&self) -> Option<&str> {
-        self.obstacle.as_deref()
+    pub fn blocker(&self) -> Option<&str> {
+        self.blocker.as_deref()
     }
 
     pub fn gate(&self) -> Gate {
@@ -311,8 +311,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         };
 
         if inputs.is_worthwhile && run.work == PartitionWork::Copies && run.is_at_horizon(inputs) {
-            self.obstacle
-                .get_or_insert_with(|| BEHIND_HORIZON.to_owned());
+            self.blocker.get_or_insert_with(|| PAST_HORIZON.to_owned());
         }
 
         match task {
@@ -331,13 +330,13 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         };
 
         let is_late = run.stage == FillStage::None && goal.since + CHECK_LIMIT <= now;
-        self.obstacle = match response {
+        self.blocker = match response {
             Ok(Checked::Horizon(horizon)) => {
                 goal.horizon = Some(horizon);
                 run.rolling_time = Some(horizon.saturating_add(ROLL_MS));
                 None
             }
-            Ok(Checked::Obstacle(obstacle)) => Some(obstacle),
+            Ok(Checked::Blocker(blocker)) => Some(blocker),
             Err(error) if is_late => {
                 Some(format!("truemirror cannot check the log cleaner: {error}"))
             }
@@ -348,7 +347,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         };
 
         run.responded(Ok(false), now);
-        run.is_declined = self.obstacle.is_some();
+        run.is_declined = self.blocker.is_some();
         run.is_declined
     }
 
@@ -395,7 +394,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
 
         run.is_declined = true;
-        self.obstacle = Some(format!(
+        self.blocker = Some(format!(
             "the destination rejects the fillers that its log cleaner would remove: {message}"
         ));
         true
@@ -933,9 +932,9 @@ mod tests {
     #[test]
     fn a_blocked_bulk_fill_falls_back_to_control_records() {
         let first = inputs(FillStage::None, 0);
-        for (found, second, is_obstacle) in [
+        for (found, second, is_blocker) in [
             (
-                Ok(Checked::Obstacle("the cleaner is off".to_owned())),
+                Ok(Checked::Blocker("the cleaner is off".to_owned())),
                 0,
                 true,
             ),
@@ -944,12 +943,12 @@ mod tests {
         ] {
             let mut bulk = wanted();
             bulk.next(&first);
-            assert_eq!(bulk.checked(found, at(second)), is_obstacle);
-            assert_eq!(bulk.next(&first) == Mirror, is_obstacle);
+            assert_eq!(bulk.checked(found, at(second)), is_blocker);
+            assert_eq!(bulk.next(&first) == Mirror, is_blocker);
             bulk.end();
             assert_eq!(
-                bulk.obstacle().is_some_and(|text| text.contains("cleaner")),
-                is_obstacle
+                bulk.blocker().is_some_and(|text| text.contains("cleaner")),
+                is_blocker
             );
         }
     }
@@ -1029,7 +1028,7 @@ mod tests {
         };
         assert_eq!(bulk.next(&at_batch(Filling, 100)), Observe(Filling));
         assert_eq!(bulk.next(&at_batch(Filling, 101)), Write(Closing));
-        assert_eq!(bulk.obstacle(), Some(BEHIND_HORIZON));
+        assert_eq!(bulk.blocker(), Some(PAST_HORIZON));
         bulk.next(&at_batch(Closing, 101));
         bulk.observed(Closing, Ok(Some(0)), at(0));
         for offset in [101, 102] {

@@ -85,9 +85,9 @@ pub enum Event<T> {
     /// The source has reported its open transactions to a stop.
     Undecided(Undecided),
     /// A request of a stop received no response, and is retried.
-    SourceSilent,
+    SourceUnresponsive,
     /// The stop continues without the last records.
-    GiveUp(Shortfall),
+    GiveUp(GiveUpReason),
     /// The destination rejects the fence. Appends of a former owner can arrive until this time.
     FenceRefused { until: T },
 }
@@ -148,7 +148,7 @@ pub enum Effect<T> {
     /// A stop begins to copy the last records, and does not back off for other producers.
     CatchUp,
     /// Report that a stop leaves records at the source.
-    LeaveBehind(Shortfall),
+    LeaveBehind(GiveUpReason),
     /// Read the ends of the source's log.
     ReadSourceEnds,
     /// Read the ends of the source's log, only to warn about the records that are not mirrored. The
@@ -205,7 +205,7 @@ pub struct FailureReport<T> {
 
 /// Why a stop does not copy the last records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shortfall {
+pub enum GiveUpReason {
     /// The source is unreachable.
     SourceGone,
     /// The partition never got past the comparison of both logs.

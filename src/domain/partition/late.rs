@@ -56,7 +56,7 @@ pub struct LogAtStop<T> {
 
 impl<T: TimePoint> LateRequests<T> {
     /// For the first owner since mirroring started in this direction.
-    pub fn of_first_owner() -> Self {
+    pub fn for_first_owner() -> Self {
         Self {
             taken_over_at: None,
             source_end: None,
@@ -68,10 +68,10 @@ impl<T: TimePoint> LateRequests<T> {
     }
 
     /// For a process that gets the partition `now`.
-    pub fn of_next_owner(now: T) -> Self {
+    pub fn for_next_owner(now: T) -> Self {
         Self {
             taken_over_at: Some(now),
-            ..Self::of_first_owner()
+            ..Self::for_first_owner()
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
                 false,
             ),
         ];
-        check(LateRequests::of_first_owner(), &table);
+        check(LateRequests::for_first_owner(), &table);
     }
 
     #[test]
@@ -261,6 +261,6 @@ mod tests {
                 false,
             ),
         ];
-        check(LateRequests::of_next_owner(AT), &table);
+        check(LateRequests::for_next_owner(AT), &table);
     }
 }

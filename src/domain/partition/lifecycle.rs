@@ -6,7 +6,7 @@
 //! operator *desires*: mirroring, paused or stopped. A *stop* copies the last records and makes the
 //! destination writable, for a switch or failover.
 
-use super::events::{Effect, Event, FailureReport, Now, Report, Shortfall};
+use super::events::{Effect, Event, FailureReport, GiveUpReason, Now, Report};
 use super::failure::{Cause, Failure, Recovery};
 use super::recorded::{Desired, write_failed, write_state};
 use super::state::{After, Inputs, Next, State};
@@ -175,8 +175,10 @@ impl<T: TimePoint> Lifecycle<T> {
                 *stop = Stop::catch_up(Goal::Undecided(undecided), now.time);
                 return vec![Effect::DropQueue, Effect::Fetch, Effect::Advance];
             }
-            (Event::SourceSilent, State::Stopping { stop, .. }) => stop.source_was_silent(now.time),
-            (Event::GiveUp(shortfall), _) => return self.give_up(shortfall),
+            (Event::SourceUnresponsive, State::Stopping { stop, .. }) => {
+                stop.source_was_silent(now.time)
+            }
+            (Event::GiveUp(give_up_reason), _) => return self.give_up(give_up_reason),
             (Event::FenceRefused { until }, State::Stopping { stop, .. }) => {
                 let end = now.machine.acknowledged_end();
                 *stop = Stop::Unfenced { end, until };
@@ -609,7 +611,7 @@ impl<T: TimePoint> Lifecycle<T> {
         let before = recorded.previous_state;
 
         // Both values describe the state before the stop, so they are computed first.
-        let shortfall = self.shortfall(now);
+        let give_up_reason = self.give_up_reason(now);
         let is_countable = before != PartitionState::Failed
             || self.knows_recorded_failure()
             || self.differs_from.is_some();
@@ -624,7 +626,7 @@ impl<T: TimePoint> Lifecycle<T> {
             .stopping(before, is_aligned, may_catch_up, now.time);
 
         let mut effects = if !self.state.copies() {
-            let mut effects = vec![Effect::LeaveBehind(shortfall), Effect::StandStill];
+            let mut effects = vec![Effect::LeaveBehind(give_up_reason), Effect::StandStill];
             effects.extend(is_countable.then_some(Effect::CountMissing));
             effects
         } else if now.machine.is_idle() {
@@ -637,22 +639,22 @@ impl<T: TimePoint> Lifecycle<T> {
     }
 
     /// The reason to give if the stop cannot copy the last records.
-    fn shortfall(&self, now: &Now<'_, T>) -> Shortfall {
+    fn give_up_reason(&self, now: &Now<'_, T>) -> GiveUpReason {
         let recorded = now.recorded.value();
         match (self.state.failure(), recorded.previous_state) {
             (Some(failure), _) => {
-                Shortfall::Halted(format!("the partition was FAILED: {}", failure.reason))
+                GiveUpReason::Halted(format!("the partition was FAILED: {}", failure.reason))
             }
-            (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
+            (None, PartitionState::LogTruncation) => GiveUpReason::NeverMirroring,
             (None, _) if recorded.fill_stage == FillStage::Prefix => {
-                Shortfall::Other("the partition was filling a gap".to_owned())
+                GiveUpReason::Other("the partition was filling a gap".to_owned())
             }
             (
                 None,
                 before
                 @ (PartitionState::Pausing | PartitionState::Paused | PartitionState::Failed),
-            ) => Shortfall::Halted(format!("the partition was {before}")),
-            (None, before) => Shortfall::Other(format!("the partition was {before}")),
+            ) => GiveUpReason::Halted(format!("the partition was {before}")),
+            (None, before) => GiveUpReason::Other(format!("the partition was {before}")),
         }
     }
 
@@ -693,19 +695,19 @@ impl<T: TimePoint> Lifecycle<T> {
 
     fn stop_after_error(&mut self, reason: String) -> Effects<T> {
         let mut effects = vec![self.renew(Effect::EndWork), Effect::CountMissing];
-        effects.extend(self.give_up(Shortfall::Other(reason)));
+        effects.extend(self.give_up(GiveUpReason::Other(reason)));
         effects
     }
 
     /// Continues the stop without the last records, because clients are waiting for the topic. The
     /// records remain only on the source, which `LeaveBehind` reports to the operator.
-    fn give_up(&mut self, shortfall: Shortfall) -> Effects<T> {
+    fn give_up(&mut self, give_up_reason: GiveUpReason) -> Effects<T> {
         let Some(stop) = self.state.stop_mut() else {
             return Vec::new();
         };
         *stop = Stop::Drain;
         vec![
-            Effect::LeaveBehind(shortfall),
+            Effect::LeaveBehind(give_up_reason),
             Effect::StandStill,
             Effect::Advance,
         ]
@@ -922,7 +924,7 @@ mod tests {
             (
                 copying(),
                 Mirroring,
-                Event::GiveUp(Shortfall::SourceGone),
+                Event::GiveUp(GiveUpReason::SourceGone),
                 Mirroring,
                 vec![],
             ),

@@ -57,7 +57,7 @@ impl Logs {
     /// True if [`Logs::found_start`] would fail. The source's log start offset may have advanced
     /// since its last response, so it must be reread first.
     #[doc(hidden)]
-    pub fn seems_cut(&self, start: i64) -> bool {
+    pub fn seems_deleted_by_others(&self, start: i64) -> bool {
         let mut logs = *self;
         logs.found_start(start).is_err()
     }

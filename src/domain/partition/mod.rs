@@ -37,15 +37,15 @@ mod waits;
 
 pub use beginning::{Beginning, Prefix};
 pub use bulk::{
-    BEHIND_HORIZON, Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, PartitionWork, ROLL_MS,
+    Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, PAST_HORIZON, PartitionWork, ROLL_MS,
 };
 pub use bulk_error::BulkRequestError;
-pub use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
+pub use events::{Effect, Event, FailureReport, GiveUpReason, Now, Report};
 pub use failure::{Cause, Failure, Recovery};
 pub use late::{LEASE_GRACE, LateRequests, LogAtStop};
 pub use lifecycle::Lifecycle;
 pub use logs::{Logs, SourceEnds};
-pub use progress::{Motion, Progress};
+pub use progress::{Progress, ProgressChange};
 pub use reading::Reading;
 pub use recorded::{Desired, Recorded, write_failed, write_state};
 pub use source_starts::SourceStarts;

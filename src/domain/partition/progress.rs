@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::TimePoint;
 
 /// Elections and restarts of brokers take less time.
-const STILL_AFTER: Duration = Duration::from_secs(60);
+const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// How often the warning about a stalled partition is repeated.
 const REPEATED_AFTER: Duration = Duration::from_secs(600);
@@ -22,8 +22,8 @@ pub struct Progress<T> {
 
 /// A change that should be logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Motion<T> {
-    StandsStill { since: T },
+pub enum ProgressChange<T> {
+    Stalled { since: T },
     GoesOn,
 }
 
@@ -46,22 +46,22 @@ impl<T: TimePoint> Progress<T> {
         now: T,
         high_watermark: Option<i64>,
         waits: bool,
-    ) -> Option<Motion<T>> {
+    ) -> Option<ProgressChange<T>> {
         let before = std::mem::replace(&mut self.high_watermark, high_watermark);
         if !waits || before < high_watermark {
             self.at = now;
-            return self.warned_at.take().map(|_| Motion::GoesOn);
+            return self.warned_at.take().map(|_| ProgressChange::GoesOn);
         }
 
         let due = match self.warned_at {
             Some(warned_at) => warned_at + REPEATED_AFTER,
-            None => self.at + STILL_AFTER,
+            None => self.at + STALLED_AFTER,
         };
         if now < due {
             return None;
         }
         self.warned_at = Some(now);
-        Some(Motion::StandsStill { since: self.at })
+        Some(ProgressChange::Stalled { since: self.at })
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
         let seconds = Duration::from_secs;
         let still = |since| {
             let since = seconds(since);
-            Some(Motion::StandsStill { since })
+            Some(ProgressChange::Stalled { since })
         };
         let mut progress = Progress::new(seconds(0));
         for (now, high_watermark, waits, news) in [
@@ -85,9 +85,9 @@ mod tests {
             (320, 6, true, still(260)),
             (321, 6, true, None),
             (920, 6, true, still(260)),
-            (921, 7, true, Some(Motion::GoesOn)),
+            (921, 7, true, Some(ProgressChange::GoesOn)),
             (981, 7, true, still(921)),
-            (982, 7, false, Some(Motion::GoesOn)),
+            (982, 7, false, Some(ProgressChange::GoesOn)),
         ] {
             let found = progress.update(seconds(now), Some(high_watermark), waits);
             assert_eq!(found, news, "{now}");

@@ -10,7 +10,7 @@ use crate::types::LeaderEpoch;
 const EMPTY_RESPONSES: u32 = 3;
 
 /// Damaged responses in a row before the partition is FAILED.
-const DAMAGED_AT_MOST: u32 = 3;
+const MAX_CORRUPT_RESPONSES: u32 = 3;
 
 /// The next offset to read at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Reading {
 enum Problem {
     None,
     /// Consecutive responses without a batch, although the source has offsets there.
-    Silence {
+    EmptyResponses {
         responses: u32,
         /// truemirror is finding out whether a batch of an open transaction proves a hole.
         is_probed: bool,
@@ -64,7 +64,7 @@ impl Reading {
     pub fn is_silent(&mut self, has_open_transactions: bool) -> bool {
         let before = match self.problem {
             Problem::None => 0,
-            Problem::Silence { responses, .. } => responses,
+            Problem::EmptyResponses { responses, .. } => responses,
             // A response without a batch says nothing new about this one.
             Problem::Damage { .. }
             | Problem::Fillers
@@ -77,7 +77,7 @@ impl Reading {
         let responses = before.saturating_add(1);
         let was_probed = self.is_probed();
         let is_probed = was_probed || (responses >= EMPTY_RESPONSES && has_open_transactions);
-        self.problem = Problem::Silence {
+        self.problem = Problem::EmptyResponses {
             responses,
             is_probed,
         };
@@ -86,26 +86,26 @@ impl Reading {
 
     /// True while truemirror is finding out whether a batch of an open transaction comes next.
     pub fn is_probed(&self) -> bool {
-        matches!(self.problem, Problem::Silence { is_probed, .. } if is_probed)
+        matches!(self.problem, Problem::EmptyResponses { is_probed, .. } if is_probed)
     }
 
     /// Clears the count of empty responses, because no batch is expected at this offset now.
     pub fn may_be_silent(&mut self) {
-        if let Problem::Silence { .. } = self.problem {
+        if let Problem::EmptyResponses { .. } = self.problem {
             self.problem = Problem::None;
         }
     }
 
     /// The search for a batch of an open transaction has ended.
     pub fn end_probe(&mut self) {
-        if let Problem::Silence { is_probed, .. } = &mut self.problem {
+        if let Problem::EmptyResponses { is_probed, .. } = &mut self.problem {
             *is_probed = false;
         }
     }
 
     /// True if the source has repeatedly returned no batch where it should have one.
     pub fn lacks_batch(&self) -> bool {
-        matches!(self.problem, Problem::Silence { responses, .. } if responses >= EMPTY_RESPONSES)
+        matches!(self.problem, Problem::EmptyResponses { responses, .. } if responses >= EMPTY_RESPONSES)
     }
 
     /// Records a corrupt batch from the source. True if the fetch should be retried.
@@ -116,7 +116,7 @@ impl Reading {
         };
         let responses = before.saturating_add(1);
         self.problem = Problem::Damage { responses };
-        responses <= DAMAGED_AT_MOST
+        responses <= MAX_CORRUPT_RESPONSES
     }
 
     /// The source's leader does not know the epoch. Both logs are compared by their records.

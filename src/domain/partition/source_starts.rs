@@ -40,11 +40,11 @@ impl<T> Default for SourceStarts<T> {
 }
 
 impl<T: TimePoint> SourceStarts<T> {
-    /// Restarts all delays if the source was unreachable for longer than `longest_silence` before
+    /// Restarts all delays if the source was unreachable for longer than `max_outage` before
     /// `heard_at`. Consumer offsets were not synced during that time either.
-    pub fn note_answer(&mut self, heard_at: T, longest_silence: Duration) {
+    pub fn note_response(&mut self, heard_at: T, max_outage: Duration) {
         let before = self.heard_at.replace(heard_at);
-        if before.is_some_and(|before| before + longest_silence < heard_at) {
+        if before.is_some_and(|before| before + max_outage < heard_at) {
             self.seen.clear();
         }
     }
@@ -104,7 +104,7 @@ mod tests {
         let mut starts = SourceStarts::default();
         for (heard_at, due) in [(0, None), (200, None), (240, None), (280, Some(10))] {
             let heard_at = Duration::from_secs(heard_at);
-            starts.note_answer(heard_at, DELAY / 2);
+            starts.note_response(heard_at, DELAY / 2);
             assert_eq!(starts.delayed(10, heard_at, DELAY), due, "{heard_at:?}");
         }
     }

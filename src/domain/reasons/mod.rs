@@ -7,4 +7,4 @@ mod value;
 
 pub use self::code::Code;
 pub use self::command::with_command;
-pub use self::value::{Label, Reason, ReasonCodec, RepairObstacle};
+pub use self::value::{BlockedRepair, Label, Reason, ReasonCodec};

@@ -47,8 +47,8 @@ pub enum InCheck {
     /// Only a pair that has run gets a row, because an operator checks before starting a process.
     WarnsOfStartedPair,
     Warns,
-    FailsOnObstacleOfPair,
-    FailsOnObstacle,
+    FailsOnBlockerOfPair,
+    FailsOnBlocker,
     Fails,
 }
 
@@ -66,7 +66,7 @@ pub enum InFailover {
 pub enum InFinish {
     /// The command has its own check, or the finding disappears once mirroring ends.
     Omitted,
-    WarnsOfTask,
+    WarnsIfActionNeeded,
     Warns,
     /// The standby of a pair was active before, and may have records that are not rescued yet.
     BlocksPair,
@@ -98,7 +98,7 @@ impl Rules {
     pub const BY_SEVERITY: Self = Self {
         in_check: InCheck::Warns,
         in_failover: InFailover::WarnsIfSwitchIsBlocked,
-        in_finish: InFinish::WarnsOfTask,
+        in_finish: InFinish::WarnsIfActionNeeded,
         on_page: OnPage::Ordinary,
         loss: LossEffect::None,
         concerns_both_mirrors: false,
@@ -182,7 +182,7 @@ impl Code {
                 ..usual
             },
             Self::PathBroken => Rules {
-                in_check: InCheck::FailsOnObstacleOfPair,
+                in_check: InCheck::FailsOnBlockerOfPair,
                 ..usual
             },
             Self::PairBroken => Rules {
@@ -192,7 +192,7 @@ impl Code {
             },
             Self::RightsMissing => Rules {
                 in_finish: InFinish::Omitted,
-                in_check: InCheck::FailsOnObstacleOfPair,
+                in_check: InCheck::FailsOnBlockerOfPair,
                 is_logged: true,
                 ..usual
             },
@@ -204,7 +204,7 @@ impl Code {
             // Findings about topics without a running copy.
             Self::Undecided | Self::Conflict => Rules {
                 in_finish: InFinish::Blocks,
-                in_check: InCheck::FailsOnObstacleOfPair,
+                in_check: InCheck::FailsOnBlockerOfPair,
                 loss: LossEffect::LeavesTopicsOut,
                 concerns_both_mirrors: true,
                 ..usual
@@ -216,7 +216,7 @@ impl Code {
                 ..usual
             },
             Self::TopicHidden => Rules {
-                in_check: InCheck::FailsOnObstacle,
+                in_check: InCheck::FailsOnBlocker,
                 loss: LossEffect::LeavesTopicsOut,
                 is_logged: true,
                 ..usual

@@ -16,7 +16,7 @@ pub struct Reason {
     /// What an operator can do, or what truemirror does about it.
     pub remedy: Option<String>,
     /// Few reasons have one, and the box keeps the errors that carry a reason small.
-    pub obstacle: Option<Box<RepairObstacle>>,
+    pub blocker: Option<Box<BlockedRepair>>,
 }
 
 /// The code of a reason, from whichever version of truemirror has made it.
@@ -31,7 +31,7 @@ pub enum Label {
 
 /// What keeps truemirror from repairing a destination topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RepairObstacle {
+pub enum BlockedRepair {
     /// truemirror retries until the blocker is gone.
     Waits(String),
     /// An operator must remove the blocker.
@@ -113,7 +113,7 @@ impl Reason {
         Self {
             label: self.cause.or(self.label).filter(|label| !is_repair(label)),
             cause: None,
-            obstacle: None,
+            blocker: None,
             ..self
         }
     }
@@ -165,7 +165,7 @@ impl Reason {
 
     /// True if a repair is running and needs no operator. A foreign writer does: it must be
     /// stopped.
-    pub fn is_repaired_unaided(&self) -> bool {
+    pub fn is_repaired_automatically(&self) -> bool {
         let runs = matches!(
             self.code(),
             Some(Code::Recreating | Code::Truncating | Code::AwaitsRepair)
@@ -179,12 +179,12 @@ impl Reason {
         if let Some(remedy) = &self.remedy {
             parts.extend(["; ", remedy]);
         }
-        match self.obstacle.as_deref() {
-            Some(RepairObstacle::Waits(obstacle)) => {
-                parts.extend(["; truemirror waits at an obstacle: ", obstacle])
+        match self.blocker.as_deref() {
+            Some(BlockedRepair::Waits(blocker)) => {
+                parts.extend(["; truemirror waits at an obstacle: ", blocker])
             }
-            Some(RepairObstacle::GivenUp(obstacle)) => {
-                parts.extend([", which cannot be done: ", obstacle])
+            Some(BlockedRepair::GivenUp(blocker)) => {
+                parts.extend([", which cannot be done: ", blocker])
             }
             None => {}
         }

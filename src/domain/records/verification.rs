@@ -14,7 +14,7 @@ const FIRST_SAMPLE: i64 = 1_000;
 const LARGEST_SAMPLE: i64 = 1_000_000;
 
 /// Earlier samples are remembered in this many ranges at most.
-const MOST_RANGES: usize = 16;
+const MAX_RANGES: usize = 16;
 
 /// A range of offsets, of which `compared` were found to be equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl Verified {
     /// oldest two become one, with the sum of their counts.
     fn set_aside(&mut self) {
         self.earlier = self.compared_ranges();
-        while self.earlier.len() > MOST_RANGES {
+        while self.earlier.len() > MAX_RANGES {
             let oldest = self.earlier.remove(0);
             if let Some(next) = self.earlier.first_mut() {
                 next.offsets.start = oldest.offsets.start;
@@ -226,7 +226,7 @@ mod tests {
             verified.add(start..start + 1, 1);
         }
         assert_eq!(verified.share(&(0..100_000)), 100);
-        assert_eq!(verified.earlier.len(), MOST_RANGES);
+        assert_eq!(verified.earlier.len(), MAX_RANGES);
     }
 
     #[test]

@@ -64,7 +64,7 @@ struct NewerRecord {
     /// A replayed record follows it in the log.
     is_overwritten: bool,
     /// A rescued record was skipped in its favor.
-    has_prevailed: bool,
+    has_blocked_replay: bool,
 }
 
 /// The keys that clients have written to one partition since the failover. Pass it the records of
@@ -93,7 +93,7 @@ impl<'r> NewerKeys<'r> {
         let record = NewerRecord {
             offset,
             is_overwritten: false,
-            has_prevailed: previous.is_some_and(|previous| previous.has_prevailed),
+            has_blocked_replay: previous.is_some_and(|previous| previous.has_blocked_replay),
         };
         self.records.insert(key.into(), record);
     }
@@ -114,17 +114,17 @@ impl<'r> NewerKeys<'r> {
     }
 
     /// True if a rescued record with this key must be skipped.
-    pub fn prevails(&mut self, key: &[u8]) -> bool {
+    pub fn keeps_newer_record(&mut self, key: &[u8]) -> bool {
         let Some(record) = self.records.get_mut(key) else {
             return false;
         };
-        record.has_prevailed = true;
+        record.has_blocked_replay = true;
         true
     }
 
     /// The number of keys that have kept their newer record against a rescued one.
     pub fn kept(&self) -> usize {
-        let is_kept = |record: &&NewerRecord| record.has_prevailed && !record.is_overwritten;
+        let is_kept = |record: &&NewerRecord| record.has_blocked_replay && !record.is_overwritten;
         self.records.values().filter(is_kept).count()
     }
 
@@ -163,7 +163,7 @@ mod tests {
         keys.was_rescued(b"common", 10);
         keys.was_rescued(b"both", 11);
 
-        for (key, prevails) in [
+        for (key, keeps_newer_record) in [
             ("newer", true),
             ("newer", true),
             ("both", true),
@@ -171,7 +171,11 @@ mod tests {
             ("common", false),
             ("untouched", false),
         ] {
-            assert_eq!(keys.prevails(key.as_bytes()), prevails, "{key}");
+            assert_eq!(
+                keys.keeps_newer_record(key.as_bytes()),
+                keeps_newer_record,
+                "{key}"
+            );
         }
         assert_eq!(keys.kept(), 2);
         assert_eq!(keys.records.len(), 2);

@@ -4,6 +4,6 @@
 
 pub mod active;
 pub mod choice;
-pub mod doubts;
 pub mod expiry;
 pub mod keys;
+pub mod warnings;

@@ -15,7 +15,7 @@ impl Draft<'_> {
     #[doc(hidden)]
     pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.acknowledge_late_writes(mirror, topic);
-        self.acknowledge_shortfall(mirror, topic);
+        self.acknowledge_missing_records(mirror, topic);
         self.remove_note(NoteKind::FenceRemoved.of(mirror, topic));
         self.remove_note(NoteKind::Expired.of(mirror, topic));
         self.remove_note(NoteKind::ConfigMismatches.of(mirror, topic));

@@ -24,7 +24,7 @@ impl Draft<'_> {
         let record = self.topic(mirror, topic).filter(|record| {
             record.destination_topic_id == destination_topic_id
                 && record.recreating.is_none()
-                && !record.was_with_clients()
+                && !record.belongs_to_clients()
         })?;
 
         let mut restored = record.restored_configs.clone();

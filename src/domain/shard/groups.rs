@@ -13,8 +13,8 @@ use std::sync::Arc;
 use super::{Draft, Shard};
 use crate::groups::repairs::record_before_deletion;
 use crate::state_topic::group_records::{
-    ANY_OFFSET, GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, commits_key,
-    inherited_topics, keep_lower,
+    ANY_OFFSET, GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits,
+    group_offsets_key, inherited_topics, keep_lower,
 };
 use crate::state_topic::values::{StateKey, StateValue};
 
@@ -43,7 +43,7 @@ impl Shard {
 
     /// True if the mirror has synced the offsets of any group for this topic.
     #[doc(hidden)]
-    pub fn has_commits(&self, mirror_name: &Arc<str>, topic: &Arc<str>) -> bool {
+    pub fn has_synced_offsets(&self, mirror_name: &Arc<str>, topic: &Arc<str>) -> bool {
         let first = GroupKey::Commits {
             topic: Arc::clone(topic),
             group: Arc::default(),
@@ -135,7 +135,7 @@ impl Draft<'_> {
     /// Records that the copy of a topic starts at `ends`, and that all offsets committed on the
     /// destination so far are inherited.
     #[doc(hidden)]
-    pub fn inherit_commits(
+    pub fn inherit_offsets(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -175,7 +175,7 @@ impl Draft<'_> {
     /// Records where each group should resume, before its offsets are deleted along with the topic.
     /// Both clusters have the same records below `ends`.
     #[doc(hidden)]
-    pub fn keep_commits(
+    pub fn keep_group_offsets(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -184,10 +184,10 @@ impl Draft<'_> {
     ) {
         // A consumer that keeps running during the deletion commits its old position to the new
         // topic.
-        self.inherit_commits(mirror, topic, ends);
+        self.inherit_offsets(mirror, topic, ends);
 
         for (group, goals) in positions {
-            let key = commits_key(topic, group);
+            let key = group_offsets_key(topic, group);
             let record = match self.get(&state_key(mirror, key.clone())) {
                 Some(StateValue::Group(GroupValue::Commits(earlier))) => {
                     record_before_deletion(earlier, goals)
@@ -202,7 +202,7 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state_topic::group_records::{OwnCommits, commits_key, own_commits};
+    use crate::state_topic::group_records::{OwnCommits, group_offsets_key, own_offsets};
 
     fn change<T>(shard: &mut Shard, act: impl FnOnce(&mut Draft<'_>) -> T) -> T {
         let mut draft = Draft::new(shard);
@@ -217,14 +217,14 @@ mod tests {
     fn a_truncation_marks_all_offsets_as_inherited_and_keeps_the_lowest_rewind_limit() {
         let [mirror, cut, other, idle, busy]: [Arc<str>; 5] =
             ["m", "cut", "other", "idle", "busy"].map(Arc::from);
-        let commits = |offset| {
+        let consumer_offsets = |offset| {
             let own = OwnCommits::inherited([(0, offset)], &OffsetsByPartition::from([(0, 50)]));
             Some(GroupValue::Commits(own))
         };
         let changes = vec![
-            (commits_key(&cut, &idle), commits(40)),
-            (commits_key(&cut, &busy), commits(60)),
-            (commits_key(&other, &idle), commits(40)),
+            (group_offsets_key(&cut, &idle), consumer_offsets(40)),
+            (group_offsets_key(&cut, &busy), consumer_offsets(60)),
+            (group_offsets_key(&other, &idle), consumer_offsets(40)),
         ];
         let mut shard = Shard::default();
         let none = BTreeMap::new();
@@ -232,15 +232,15 @@ mod tests {
             assert!(!draft.write_groups(&mirror, &none, changes.clone()));
             draft.remember_mirror(&mirror, &"source".into(), false, 0);
             assert!(draft.write_groups(&mirror, &none, changes.clone()));
-            draft.inherit_commits(&mirror, &cut, &OffsetsByPartition::from([(0, 80), (1, 9)]));
+            draft.inherit_offsets(&mirror, &cut, &OffsetsByPartition::from([(0, 80), (1, 9)]));
             draft.group_records(&mirror)
         });
-        assert_eq!(own_commits(&records, &cut, &idle), None);
-        assert!(own_commits(&records, &other, &idle).is_some());
-        let limits = &own_commits(&records, &cut, &busy).unwrap().limits;
+        assert_eq!(own_offsets(&records, &cut, &idle), None);
+        assert!(own_offsets(&records, &other, &idle).is_some());
+        let limits = &own_offsets(&records, &cut, &busy).unwrap().limits;
         assert_eq!(*limits, OffsetsByPartition::from([(0, 50), (1, 9)]));
         let records = change(&mut shard, |draft| {
-            draft.inherit_commits(&mirror, &cut, &OffsetsByPartition::from([(0, 90), (1, 5)]));
+            draft.inherit_offsets(&mirror, &cut, &OffsetsByPartition::from([(0, 90), (1, 5)]));
             // This caller read the records before the truncation.
             assert!(!draft.write_groups(&mirror, &none, changes));
             draft.group_records(&mirror)

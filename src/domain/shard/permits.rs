@@ -10,12 +10,12 @@ use std::sync::Arc;
 use super::Draft;
 use crate::state_topic::log_offsets::LogOffsets;
 use crate::state_topic::notes::{Note, NoteKind};
-use crate::state_topic::permit::{Grantor, Permit};
+use crate::state_topic::permit::{Grantor, RepairPermit};
 use crate::state_topic::state::DesiredState;
 use crate::types::TopicId;
 
 impl Draft<'_> {
-    fn permit(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&Permit> {
+    fn permit(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&RepairPermit> {
         self.note(&NoteKind::RepairAllowed.of(mirror, topic))?
             .permit()
     }
@@ -49,13 +49,13 @@ impl Draft<'_> {
             self.set_note(
                 mirror,
                 topic,
-                Note::RepairAllowed(Permit { grantor, log_ends }),
+                Note::RepairAllowed(RepairPermit { grantor, log_ends }),
             );
         }
         self.set_note(mirror, topic, Note::Returned);
     }
 
-    /// Lifts the [guards](crate::failback::restraint) of a repair. A permit granted by the same
+    /// Lifts the [guards](crate::failback::repair_guard) of a repair. A permit granted by the same
     /// command keeps its log ends.
     #[doc(hidden)]
     pub fn allow_repair(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
@@ -63,7 +63,7 @@ impl Draft<'_> {
             .permit(mirror, topic)
             .is_none_or(|permit| permit.grantor != Grantor::Operator)
         {
-            self.set_note(mirror, topic, Note::RepairAllowed(Permit::default()));
+            self.set_note(mirror, topic, Note::RepairAllowed(RepairPermit::default()));
         }
     }
 
@@ -86,7 +86,7 @@ impl Draft<'_> {
 
     /// Removes a permit, unless an operator has given another one meanwhile.
     #[doc(hidden)]
-    pub fn end_permit(&mut self, mirror: &Arc<str>, topic: &Arc<str>, permit: &Permit) {
+    pub fn end_permit(&mut self, mirror: &Arc<str>, topic: &Arc<str>, permit: &RepairPermit) {
         if self.permit(mirror, topic) == Some(permit) {
             self.remove_note(NoteKind::RepairAllowed.of(mirror, topic));
         }

@@ -159,9 +159,9 @@ impl Draft<'_> {
         self.set_note(mirror, topic, Note::Stop(note));
     }
 
-    pub(super) fn acknowledge_shortfall(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+    pub(super) fn acknowledge_missing_records(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let note = self.stop_note(mirror, topic);
-        if note.is_some_and(StopNote::falls_short) {
+        if note.is_some_and(StopNote::may_be_missing_records) {
             self.remove_note(NoteKind::Stop.of(mirror, topic));
         }
     }

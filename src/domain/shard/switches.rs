@@ -49,14 +49,14 @@ pub enum SwitchRefusal {
 }
 
 impl Draft<'_> {
-    /// Begins a switch of the topics that `is_meant` selects, or finds the running switch that has
+    /// Begins a switch of the topics that `is_selected` selects, or finds the running switch that has
     /// them. A mirror runs one switch at a time.
     #[doc(hidden)]
     pub fn begin_switch(
         &mut self,
         mirror: &Arc<str>,
         options: SwitchOptions,
-        is_meant: impl Fn(&Arc<str>) -> bool,
+        is_selected: impl Fn(&Arc<str>) -> bool,
         dry_run: bool,
     ) -> Result<Selected, SwitchRefusal> {
         if let Some(topic) = options
@@ -75,7 +75,7 @@ impl Draft<'_> {
             });
         }
 
-        let mut selected = self.select_for_switch(mirror, is_meant);
+        let mut selected = self.select_for_switch(mirror, is_selected);
         let last = self.switch(mirror);
         if let Some(running) = last.filter(|last| !last.step.is_over()) {
             let has_same_topics = running.options.names == options.names
@@ -109,14 +109,17 @@ impl Draft<'_> {
     fn select_for_switch(
         &self,
         mirror: &Arc<str>,
-        is_meant: impl Fn(&Arc<str>) -> bool,
+        is_selected: impl Fn(&Arc<str>) -> bool,
     ) -> Selected {
         let mut selected = Selected::default();
         for (name, _) in self.shard.topics_of(mirror) {
             let Some(topic) = self.topic(mirror, name) else {
                 continue;
             };
-            if !is_meant(name) || self.has_ended(mirror, name) || self.is_unmirrored(mirror, name) {
+            if !is_selected(name)
+                || self.has_ended(mirror, name)
+                || self.is_unmirrored(mirror, name)
+            {
                 continue;
             }
 

@@ -132,7 +132,7 @@ impl Draft<'_> {
                 .may_have_become(seen.destination_topic_id)
                 && !old.restored_configs.is_empty()
         });
-        if !seen.was_with_clients()
+        if !seen.belongs_to_clients()
             && let Some(old) = held_record
         {
             cleaning::keep(&old.restored_configs, &mut seen.restored_configs);

@@ -114,7 +114,7 @@ pub enum PromotionCause {
     /// `failover`, `stop` or `promote`.
     Failover,
     /// A failover of a topic that a switch or a manual release had already made writable. It moved
-    /// no client, so it grants no [permit](super::permit::Permit).
+    /// no client, so it grants no [permit](super::permit::RepairPermit).
     NeedlessFailover,
     /// truemirror has found a copy that was made writable manually.
     Release,

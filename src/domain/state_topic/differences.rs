@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub enum DifferenceKind {
     NoLeader,
     /// A leader does not report the offsets of its log.
-    LeaderSilent,
+    LeaderUnresponsive,
     /// The source's high watermark is below records that its leader has acknowledged.
     Unreplicated,
     /// An open transaction holds back the source's last stable offset.
@@ -56,7 +56,7 @@ impl DifferenceKind {
     pub const fn area(self) -> Area {
         match self {
             Self::NoLeader
-            | Self::LeaderSilent
+            | Self::LeaderUnresponsive
             | Self::Unreplicated
             | Self::OpenTransaction
             | Self::LogStartsLate

@@ -34,7 +34,7 @@ pub struct EarlyRescue {
     /// An upper bound of the size of the rescue topic, without its replicas.
     pub bytes: u64,
     /// Why further records are not rescued.
-    pub obstacle: Option<Arc<str>>,
+    pub blocker: Option<Arc<str>>,
     pub fate: Fate,
 }
 
@@ -56,7 +56,7 @@ impl EarlyRescue {
             partitions,
             saved: BTreeMap::new(),
             bytes: 0,
-            obstacle: None,
+            blocker: None,
             fate: Fate::Undecided,
         }
     }

@@ -107,7 +107,7 @@ pub fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, OffsetsByP
 }
 
 /// The key of a group's committed offsets for a topic.
-pub fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
+pub fn group_offsets_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
     GroupKey::Commits {
         topic: Arc::clone(topic),
         group: Arc::clone(group),
@@ -115,19 +115,19 @@ pub fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
 }
 
 /// The recorded offsets of a group for a topic.
-pub fn own_commits<'r>(
+pub fn own_offsets<'r>(
     records: &'r GroupRecords,
     topic: &Arc<str>,
     group: &Arc<str>,
 ) -> Option<&'r OwnCommits> {
-    match records.get(&commits_key(topic, group))? {
+    match records.get(&group_offsets_key(topic, group))? {
         GroupValue::Commits(own) => Some(own),
         GroupValue::Inherited(_) | GroupValue::Configs(_) => None,
     }
 }
 
 /// All recorded consumer offsets, each with its topic and group.
-pub fn all_commits(
+pub fn all_recorded_offsets(
     records: &GroupRecords,
 ) -> impl Iterator<Item = (&Arc<str>, &Arc<str>, &OwnCommits)> {
     records.iter().filter_map(|record| match record {

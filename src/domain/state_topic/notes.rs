@@ -17,7 +17,7 @@ use super::early_rescue::EarlyRescue;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
 use super::log_offsets::LogOffsets;
-use super::permit::Permit;
+use super::permit::RepairPermit;
 use super::retention::Retention;
 use super::selection::SelectionNote;
 use super::short_id::ShortId;
@@ -40,7 +40,7 @@ pub enum Note {
     /// The ends of the destination after the last truncation. A recreation stores none.
     Repaired(OffsetsByPartition),
     /// A recreation or a truncation may remove records that only the destination has.
-    RepairAllowed(Permit),
+    RepairAllowed(RepairPermit),
     /// Somebody has removed the write fence.
     FenceRemoved,
     /// An operator knows of this rescue topic, or of this incomplete copy.
@@ -194,7 +194,7 @@ impl Note {
         }
     }
 
-    pub fn is_of_recreation(&self) -> bool {
+    pub fn is_recreation(&self) -> bool {
         matches!(self, Self::Repaired(ends) if ends.is_empty())
     }
 
@@ -226,7 +226,7 @@ impl Note {
         }
     }
 
-    pub const fn permit(&self) -> Option<&Permit> {
+    pub const fn permit(&self) -> Option<&RepairPermit> {
         match self {
             Self::RepairAllowed(permit) => Some(permit),
             _ => None,

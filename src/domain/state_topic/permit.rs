@@ -15,7 +15,7 @@ const CLOCK_TOLERANCE_MS: i64 = 15_000;
 /// stopped. A record at or after its log ends is not covered, and blocks the repair of the whole
 /// topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Permit {
+pub struct RepairPermit {
     pub grantor: Grantor,
     /// Empty if the repair needs no approval, and if version 0.4.0 or earlier has written the
     /// permit.
@@ -39,7 +39,7 @@ pub struct Approval {
     latest_timestamp: Option<i64>,
 }
 
-impl Permit {
+impl RepairPermit {
     /// The approved records of the topic with this id. Timestamps only narrow an approval,
     /// because producers choose them.
     pub fn approval(&self, topic_id: TopicId, failover_time_ms: Option<i64>) -> Approval {
@@ -92,7 +92,7 @@ mod tests {
             (Grantor::Operator, 10, 0, false),
         ] {
             let log_ends = LogOffsets::new(topic_id, [(0, 10)].into());
-            let approval = Permit { grantor, log_ends }.approval(topic_id, Some(FAILOVER_MS));
+            let approval = RepairPermit { grantor, log_ends }.approval(topic_id, Some(FAILOVER_MS));
             assert_eq!(
                 approval.covers(0, offset, timestamp),
                 is_covered,

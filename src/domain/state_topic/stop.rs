@@ -29,7 +29,7 @@ pub struct StopResult {
     pub refresh_interval: Duration,
     pub partitions: BTreeMap<i32, StoppedPartition>,
     /// `partitions` has only the worst partitions, and others lack records too, or may lack some.
-    pub omits_shortfalls: bool,
+    pub omits_incomplete_partitions: bool,
 }
 
 /// The state of the source when all partitions were STOPPED, from best to worst.
@@ -39,9 +39,9 @@ pub enum SourceAtEnd {
     Listed,
     /// A broker is up, but an authentication failure, a quota or a network problem kept it from
     /// listing them.
-    Hindered,
+    Blocked,
     #[default]
-    Silent,
+    Unreachable,
 }
 
 /// The end of one copy.
@@ -74,7 +74,7 @@ pub enum Ending {
     /// The copy has all records that the source had when the stop queried it.
     CaughtUp,
     /// The source did not respond in time.
-    SourceSilent,
+    SourceUnresponsive,
     /// The stop did not copy the last records for another reason, which is logged.
     GivenUp,
     /// The partition was PAUSED or FAILED before the stop.

@@ -76,7 +76,7 @@ pub struct KeptCopy {
     pub contents: Contents,
     /// Checksums of the consumer offsets that the copy had after the deletion; `None` until they
     /// are read.
-    pub first_commits: Option<BTreeSet<i64>>,
+    pub first_offset_checksums: Option<BTreeSet<i64>>,
     /// The groups on the active cluster that still subscribe to the deleted topic.
     pub subscribers: Vec<Arc<str>>,
     /// `None` until a replacement begins.
@@ -158,7 +158,7 @@ pub enum KeepReason {
     /// This group has members that are assigned the copy.
     Reader(Arc<str>),
     /// This group has committed an offset in the copy since the deletion.
-    NewCommit(Arc<str>),
+    NewCommittedOffset(Arc<str>),
     /// With `rescue = false`, a replacement would lose the old records.
     NoRescue,
     TooLarge,

@@ -433,7 +433,7 @@ impl TopicValue {
     /// True while the topic belongs to its clients, which is until the config overrides for a new
     /// copy are applied.
     #[doc(hidden)]
-    pub fn was_with_clients(&self) -> bool {
+    pub fn belongs_to_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
     }
 
@@ -445,7 +445,7 @@ impl TopicValue {
             source: self.source_topic_id,
             destination: self.destination_topic_id,
         };
-        (!self.was_with_clients() || self.recreating.is_some()).then_some(ids)
+        (!self.belongs_to_clients() || self.recreating.is_some()).then_some(ids)
     }
 
     /// True while an ACL of the mirror denies Write at the destination.

@@ -22,7 +22,7 @@ use crate::types::{BrokerId, LeaderEpoch};
 const US: BrokerId = BrokerId(9);
 const REAL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 /// The number of steps with faults. No faults are injected after them.
-const STORMY: u32 = 150;
+const FAULTY_STEPS: u32 = 150;
 /// The controller fences a broker after this many steps without a heartbeat.
 const SESSION: u32 = 40;
 /// The records of each log carry the epochs in which they were written.
@@ -76,7 +76,7 @@ impl Controller {
         }
     }
 
-    fn goes_away(&mut self, id: BrokerId) {
+    fn fence(&mut self, id: BrokerId) {
         if !self.away.contains(&id) {
             self.away.push(id);
         }
@@ -86,7 +86,7 @@ impl Controller {
         self.elect();
     }
 
-    fn comes_back(&mut self, id: BrokerId) {
+    fn unfence(&mut self, id: BrokerId) {
         self.away.retain(|one| *one != id);
         self.elect();
     }
@@ -196,14 +196,14 @@ fn end_of(log: &[i32], epoch: i32) -> Option<(i32, usize)> {
 }
 
 #[derive(Debug)]
-struct Cutting {
+struct Truncating {
     /// The epochs of the records of each real broker.
     logs: [Vec<i32>; 3],
     cut: usize,
     ours: Option<CutLog>,
 }
 
-impl Change for Cutting {
+impl Change for Truncating {
     fn new(rng: &mut Rng) -> Self {
         Self {
             logs: [LOG.to_vec(), LOG.to_vec(), LOG.to_vec()],
@@ -436,7 +436,7 @@ struct World<C> {
     change: C,
     process: Option<Process>,
     /// The number of steps since our last heartbeat.
-    silent: u32,
+    steps_without_heartbeat: u32,
     story: Vec<String>,
 }
 
@@ -459,7 +459,7 @@ impl<C: Change> World<C> {
                 away: vec![US],
             },
             process: None,
-            silent: SESSION,
+            steps_without_heartbeat: SESSION,
             story: Vec::new(),
         }
     }
@@ -467,7 +467,7 @@ impl<C: Change> World<C> {
     /// Runs one schedule. It must settle within `calm` steps after the last fault.
     fn run(seed: u64, calm: u32) -> C {
         let mut world = Self::new(seed);
-        for _ in 0..STORMY {
+        for _ in 0..FAULTY_STEPS {
             world.tick(true);
         }
         let settles = (0..calm).any(|_| {
@@ -490,13 +490,13 @@ impl<C: Change> World<C> {
     }
 
     /// The process looks at the cluster and takes one step.
-    fn work(&mut self, stormy: bool) {
-        let is_away = self.silent >= SESSION;
+    fn work(&mut self, with_faults: bool) {
+        let is_away = self.steps_without_heartbeat >= SESSION;
         let process = self.process.get_or_insert(Process {
             is_fenced: true,
             returns: true,
         });
-        let late = if stormy { self.rng.below(4) } else { 0 };
+        let late = if with_faults { self.rng.below(4) } else { 0 };
         let view = self.shown[(late as usize).min(self.shown.len() - 1)].clone();
         let shown = ShownReplicas {
             replicas: &view.replicas,
@@ -513,7 +513,7 @@ impl<C: Change> World<C> {
             TakeoverStep::Incomplete(_) => {}
             TakeoverStep::Done => {
                 process.is_fenced = true;
-                self.controller.goes_away(US);
+                self.controller.fence(US);
                 let is_whole = self.controller.view.isr.len() == 3;
                 // A new registration has to wait for the end of the old session.
                 if !self.change.is_complete() && is_away && is_whole {
@@ -527,11 +527,11 @@ impl<C: Change> World<C> {
             }
             TakeoverStep::Unfence => {
                 process.is_fenced = false;
-                self.controller.comes_back(US);
+                self.controller.unfence(US);
             }
             TakeoverStep::Fence => {
                 process.is_fenced = true;
-                self.controller.goes_away(US);
+                self.controller.fence(US);
             }
             TakeoverStep::Follow => {
                 let controller = &mut self.controller;
@@ -590,36 +590,36 @@ impl<C: Change> World<C> {
         }
     }
 
-    fn tick(&mut self, stormy: bool) {
+    fn tick(&mut self, with_faults: bool) {
         let beats = self
             .process
             .as_ref()
             .is_some_and(|process| !process.is_fenced);
-        self.silent = if beats {
+        self.steps_without_heartbeat = if beats {
             0
         } else {
-            self.silent.saturating_add(1)
+            self.steps_without_heartbeat.saturating_add(1)
         };
-        if self.silent == SESSION {
-            self.controller.goes_away(US);
+        if self.steps_without_heartbeat == SESSION {
+            self.controller.fence(US);
         }
         match self.rng.below(10) {
-            0..4 => self.work(stormy),
+            0..4 => self.work(with_faults),
             4..9 => {
                 let id = REAL[self.rng.below(3) as usize];
                 self.fetch(id);
             }
-            _ if stormy => {
+            _ if with_faults => {
                 let id = REAL[self.rng.below(3) as usize];
                 let dead = self.controller.away.iter().find(|id| **id != US).copied();
                 let isr = &self.controller.view.isr;
                 let is_whole = REAL.iter().all(|id| isr.contains(id));
                 match dead {
-                    Some(dead) => self.controller.comes_back(dead),
+                    Some(dead) => self.controller.unfence(dead),
                     // A broker dies only while all others are healthy.
                     None if is_whole && self.rng.chance(30) => {
                         self.story.push(format!("{id} dies"));
-                        self.controller.goes_away(id);
+                        self.controller.fence(id);
                     }
                     None if self.rng.chance(40) => {
                         self.story.push("truemirror is killed".to_owned());
@@ -632,7 +632,7 @@ impl<C: Change> World<C> {
             _ => {
                 let dead = self.controller.away.iter().find(|id| **id != US).copied();
                 if let Some(dead) = dead {
-                    self.controller.comes_back(dead);
+                    self.controller.unfence(dead);
                 }
             }
         }
@@ -652,7 +652,7 @@ impl<C: Change> World<C> {
 #[test]
 fn a_truncation_always_returns_the_partition_and_loses_no_earlier_record() {
     for seed in 0..3_000 {
-        World::<Cutting>::run(seed, 600);
+        World::<Truncating>::run(seed, 600);
     }
 }
 

@@ -22,7 +22,7 @@ pub struct Uploads {
 
 /// Why a log with tiered storage cannot be truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum Uncuttable {
+pub enum TruncationBlocker {
     #[error("the brokers have uploaded it up to offset {0}, and cannot remove uploaded records")]
     Uploaded(i64),
     #[error("the brokers do not report up to which offset they have uploaded it")]
@@ -31,7 +31,7 @@ pub enum Uncuttable {
 
 impl Uploads {
     /// Checks that all offsets from `from` on are only local.
-    pub fn allow_cut(self, from: i64, tiering: Tiering) -> Result<(), Uncuttable> {
+    pub fn check_truncation(self, from: i64, tiering: Tiering) -> Result<(), TruncationBlocker> {
         // A broker deletes a local segment only after its upload.
         let proven = if self.local_start > self.log_start {
             self.local_start.saturating_sub(1)
@@ -45,9 +45,9 @@ impl Uploads {
             self.last_uploaded < proven || (tiering == Tiering::ReadOnly && self.last_uploaded < 0);
 
         if last_uploaded >= from {
-            Err(Uncuttable::Uploaded(last_uploaded))
+            Err(TruncationBlocker::Uploaded(last_uploaded))
         } else if may_be_stale {
-            Err(Uncuttable::Unknown)
+            Err(TruncationBlocker::Unknown)
         } else {
             Ok(())
         }
@@ -57,7 +57,7 @@ impl Uploads {
 #[cfg(test)]
 mod tests {
     use super::Tiering::{Off, Proprietary, ReadOnly, Uploading};
-    use super::Uncuttable::{Unknown, Uploaded};
+    use super::TruncationBlocker::{Unknown, Uploaded};
     use super::*;
 
     #[test]
@@ -79,7 +79,11 @@ mod tests {
                 local_start,
                 last_uploaded,
             };
-            assert_eq!(uploads.allow_cut(100, tiering), wanted, "{uploads:?}");
+            assert_eq!(
+                uploads.check_truncation(100, tiering),
+                wanted,
+                "{uploads:?}"
+            );
         }
     }
 

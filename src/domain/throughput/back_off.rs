@@ -28,7 +28,7 @@ const TOLERANCE: Duration = Duration::from_millis(2);
 
 /// A late probe raises the strain by `LATE`.
 const LATE: u32 = 400;
-const MOST_STRAIN: u32 = 4 * LATE;
+const MAX_STRAIN: u32 = 4 * LATE;
 
 /// A timely probe lowers the strain. The strain grows if more than 2 % of the probes are late.
 const RELIEF: u32 = LATE / 50;
@@ -80,7 +80,7 @@ impl BackOff {
         let is_late = took > round_trip.saturating_mul(2).saturating_add(TOLERANCE);
         self.strain = match self.producers {
             Producers::Absent => 0,
-            _ if is_late => (self.strain + LATE).min(MOST_STRAIN),
+            _ if is_late => (self.strain + LATE).min(MAX_STRAIN),
             Producers::Possible => self.strain.saturating_sub(RELIEF),
             Producers::Present => self.strain.saturating_sub(SHARED_RELIEF),
         };
@@ -92,7 +92,7 @@ impl BackOff {
             Producers::Absent => self.strain = 0,
             // By the time a probe is late, the producers have already waited. So the lane starts
             // slowly, and timely probes speed it up.
-            Producers::Present if !self.is_shared() => self.strain = MOST_STRAIN,
+            Producers::Present if !self.is_shared() => self.strain = MAX_STRAIN,
             Producers::Present | Producers::Possible => {}
         }
         self.producers = producers;
@@ -132,7 +132,7 @@ impl BackOff {
         }
 
         let worked = took.saturating_sub(self.round_trip.unwrap_or_default());
-        let pause = (worked.saturating_mul(self.strain) / MOST_STRAIN / 2).min(LONGEST_PAUSE);
+        let pause = (worked.saturating_mul(self.strain) / MAX_STRAIN / 2).min(LONGEST_PAUSE);
         let pause = pause.saturating_add(std::mem::take(&mut self.owed));
         if pause < SHORTEST_PAUSE {
             if self.is_shared() {

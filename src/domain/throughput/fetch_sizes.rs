@@ -15,10 +15,10 @@ const NEARBY_BYTES: usize = 6 << 20;
 
 /// The requests in flight to a source nearby, and to any source.
 const NEARBY_REQUESTS: usize = 2;
-const MOST_REQUESTS: usize = 32;
+const MAX_REQUESTS: usize = 32;
 
 /// Smaller requests cost a broker more than they gain.
-const LEAST_BYTES: usize = 256 << 10;
+const MIN_BYTES: usize = 256 << 10;
 
 /// A response should take at most this much longer than a round trip.
 const TRANSFER: Duration = Duration::from_secs(1);
@@ -85,8 +85,8 @@ impl Distance {
         let in_flight = round_trip.saturating_mul(BYTES_PER_MILLISECOND);
         let in_flight = in_flight.max(NEARBY_BYTES).min(memory_bytes);
 
-        let least = LEAST_BYTES.max(self.batch_bytes);
-        let count = (round_trip / 2).clamp(NEARBY_REQUESTS, MOST_REQUESTS);
+        let least = MIN_BYTES.max(self.batch_bytes);
+        let count = (round_trip / 2).clamp(NEARBY_REQUESTS, MAX_REQUESTS);
         let count = count.min(partitions).min(in_flight / least).max(1);
 
         // A single partition fetches its next response while its last response is appended.

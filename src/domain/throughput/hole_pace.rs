@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::overlap::HoleTimes;
-use crate::fill::{HOLE_TIME, Method, Stretch, scaled};
+use crate::fill::{FillRange, HOLE_TIME, Method, scaled};
 
 /// The speed of the source is measured over this time.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ impl Rates {
 
     /// Converts the rates from holes to transactions, because adjacent markers share a hole:
     /// `holes` holes have `missing` offsets.
-    pub fn of_markers(self, missing: u64, holes: u64) -> Self {
+    pub fn per_transaction(self, missing: u64, holes: u64) -> Self {
         Self {
             source: scaled(self.source, missing, holes),
             destination: scaled(self.destination, missing, holes),
@@ -174,21 +174,21 @@ impl HolePace {
     }
 
     /// The time for the holes ahead.
-    pub fn time_for(&self, stretch: Stretch) -> Duration {
+    pub fn time_for(&self, fill_range: FillRange) -> Duration {
         self.hole_time
-            .saturating_mul(stretch.holes.try_into().unwrap_or(u32::MAX))
+            .saturating_mul(fill_range.holes.try_into().unwrap_or(u32::MAX))
     }
 
-    /// The rates, if the partition is falling behind. Its `lag` contains the holes of `stretch`.
-    pub fn behind(&self, stretch: Stretch, lag: u64) -> Option<Rates> {
-        if self.time_for(stretch) <= WINDOW {
+    /// The rates, if the partition is falling behind. Its `lag` contains the holes of `fill_range`.
+    pub fn behind(&self, fill_range: FillRange, lag: u64) -> Option<Rates> {
+        if self.time_for(fill_range) <= WINDOW {
             return None;
         }
 
         let Growth { time, offsets } = self.last_growth;
-        let new_holes = offsets.saturating_mul(stretch.holes).checked_div(lag)?;
+        let new_holes = offsets.saturating_mul(fill_range.holes).checked_div(lag)?;
         let rates = Rates::if_behind(new_holes, time, self.hole_time)?;
-        Some(rates.of_markers(stretch.missing, stretch.holes))
+        Some(rates.per_transaction(fill_range.missing, fill_range.holes))
     }
 }
 
@@ -215,13 +215,13 @@ mod tests {
                 i64::from(step / 200) * 7_200,
             );
         }
-        let stretch = Stretch {
+        let fill_range = FillRange {
             kind: Kind::Holes,
             missing: 2_000,
             holes: 1_000,
         };
         assert_eq!(
-            pace.behind(stretch, 12_000),
+            pace.behind(fill_range, 12_000),
             Some(Rates {
                 source: 600,
                 destination: 200
@@ -238,12 +238,12 @@ mod tests {
                 pace.written(Duration::from_micros(micros), 0);
             }
         }
-        let stretch = Stretch {
+        let fill_range = FillRange {
             kind: Kind::Holes,
             missing: 3_000,
             holes: 3_000,
         };
-        assert_eq!(pace.time_for(stretch).as_secs(), 3);
+        assert_eq!(pace.time_for(fill_range).as_secs(), 3);
 
         assert!(!pace.times().are_followers_the_cause());
         pace.leader_responded(Duration::from_micros(300));
@@ -270,7 +270,7 @@ mod tests {
                 );
             }
             let rates = pace.behind(
-                Stretch {
+                FillRange {
                     kind: Kind::Holes,
                     missing: holes,
                     holes,

@@ -54,7 +54,7 @@ impl Cost {
         self.batches = (self.batches - self.batches / 8).saturating_add(batches);
     }
 
-    pub fn of_batch(&self) -> Duration {
+    pub fn per_batch(&self) -> Duration {
         self.time.checked_div(self.batches).unwrap_or_default()
     }
 }
@@ -95,12 +95,12 @@ mod tests {
     #[test]
     fn the_cpu_cost_per_batch_is_a_moving_average_of_recent_jobs() {
         let mut cost = Cost::default();
-        assert_eq!(cost.of_batch(), Duration::ZERO);
+        assert_eq!(cost.per_batch(), Duration::ZERO);
         cost.add(Duration::from_millis(3), 100);
-        assert_eq!(cost.of_batch(), Duration::from_micros(30));
+        assert_eq!(cost.per_batch(), Duration::from_micros(30));
         for _ in 0..100 {
             cost.add(Duration::from_micros(600), 2);
         }
-        assert!((290..=300).contains(&cost.of_batch().as_micros()));
+        assert!((290..=300).contains(&cost.per_batch().as_micros()));
     }
 }

@@ -22,7 +22,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
 
 /// Brokers log each denied permission check.
-const RIGHT_CHECK_EVERY: Duration = Duration::from_secs(600);
+const PERMISSION_CHECK_EVERY: Duration = Duration::from_secs(600);
 
 /// Whether there are other producers that a broker's load would affect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub struct OtherProducers {
     looks: BTreeMap<BrokerId, Looks>,
     /// The principal may describe all topics; `None` before the first response.
     sees_all_topics: Option<bool>,
-    right_check_at: Duration,
+    permission_check_at: Duration,
 }
 
 impl OtherProducers {
@@ -92,19 +92,19 @@ impl OtherProducers {
 
     /// True if a check of the permission to describe all topics is due. The check then counts as
     /// begun.
-    pub fn begin_right_check(&mut self, now: Duration) -> bool {
-        begin(&mut self.right_check_at, now)
+    pub fn begin_permission_check(&mut self, now: Duration) -> bool {
+        begin(&mut self.permission_check_at, now)
     }
 
     /// Records the result of that check, or `None` without a response. True if the permission has
     /// just been found to be missing.
-    pub fn right_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
+    pub fn permission_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
         let Some(sees_all_topics) = sees_all_topics else {
-            self.right_check_at = now.saturating_add(CHECK_EVERY);
+            self.permission_check_at = now.saturating_add(CHECK_EVERY);
             return false;
         };
 
-        self.right_check_at = now.saturating_add(RIGHT_CHECK_EVERY);
+        self.permission_check_at = now.saturating_add(PERMISSION_CHECK_EVERY);
         let before = self.sees_all_topics.replace(sees_all_topics);
         !sees_all_topics && before != Some(false)
     }
@@ -190,7 +190,7 @@ mod tests {
             (None, vec![still], Possible),
         ] {
             let mut others = OtherProducers::default();
-            others.right_checked(sees_all_topics, NOW);
+            others.permission_checked(sees_all_topics, NOW);
             let leaders: Vec<_> = (1..).take(looks.len()).map(BrokerId).collect();
             for (leader, looks) in leaders.iter().zip(&looks) {
                 *others.looks(*leader) = *looks;
@@ -205,16 +205,16 @@ mod tests {
         let mut now = NOW;
         for (result, is_news, pause) in [
             (None, false, CHECK_EVERY),
-            (Some(false), true, RIGHT_CHECK_EVERY),
-            (Some(false), false, RIGHT_CHECK_EVERY),
-            (Some(true), false, RIGHT_CHECK_EVERY),
-            (Some(false), true, RIGHT_CHECK_EVERY),
+            (Some(false), true, PERMISSION_CHECK_EVERY),
+            (Some(false), false, PERMISSION_CHECK_EVERY),
+            (Some(true), false, PERMISSION_CHECK_EVERY),
+            (Some(false), true, PERMISSION_CHECK_EVERY),
         ] {
-            assert!(others.begin_right_check(now));
-            assert!(!others.begin_right_check(now));
-            assert_eq!(others.right_checked(result, now), is_news);
+            assert!(others.begin_permission_check(now));
+            assert!(!others.begin_permission_check(now));
+            assert_eq!(others.permission_checked(result, now), is_news);
             now += pause;
-            assert!(!others.begin_right_check(now - Duration::from_millis(1)));
+            assert!(!others.begin_permission_check(now - Duration::from_millis(1)));
         }
     }
 }

@@ -230,13 +230,13 @@ pub fn cleaner_fault(configs: &Values) -> Option<String> {
 /// Limits how long a topic has the `Closing` configs, by tracking the recent periods in which it
 /// had them. Times count from any fixed moment.
 #[derive(Clone, Debug, Default)]
-pub struct Rolls {
+pub struct RollLimiter {
     times: VecDeque<Range<Duration>>,
     /// The last period is still ongoing.
     is_open: bool,
 }
 
-impl Rolls {
+impl RollLimiter {
     /// The stage whose configs to set now: `Cleaning` instead of a `Closing` that has used up its
     /// time.
     pub fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn segment_rolling_is_limited_to_ten_seconds_per_minute() {
-        let mut rolls = Rolls::default();
+        let mut rolls = RollLimiter::default();
         let mut is_rolling = |second: &u64| {
             rolls.limit(FillStage::Closing, Duration::from_secs(*second)) == FillStage::Closing
         };
@@ -421,7 +421,7 @@ mod tests {
 
     #[test]
     fn a_short_segment_roll_leaves_time_for_the_next_partition() {
-        let mut rolls = Rolls::default();
+        let mut rolls = RollLimiter::default();
         for second in 0..16 {
             let stage = [FillStage::Closing, FillStage::Cleaning][second % 2];
             let now = Duration::from_secs(u64::try_from(second).unwrap());

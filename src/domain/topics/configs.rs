@@ -22,7 +22,7 @@ const TRIES: u32 = 3;
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// Configs that make brokers delete, reject or change records, with Kafka's defaults.
-const ACTING: [(&str, &str); 12] = [
+const AFFECTING_RECORDS: [(&str, &str); 12] = [
     (CLEANUP_POLICY, "delete"),
     ("compression.type", "producer"),
     ("delete.retention.ms", "86400000"),
@@ -43,9 +43,11 @@ pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
     kafka_default(key).is_some() && default != Some(value)
 }
 
-/// Kafka's default of one of the [`ACTING`] configs.
+/// Kafka's default of one of the [`AFFECTING_RECORDS`] configs.
 fn kafka_default(key: &str) -> Option<&'static str> {
-    let (_, default) = ACTING.iter().find(|(acting_key, _)| *acting_key == key)?;
+    let (_, default) = AFFECTING_RECORDS
+        .iter()
+        .find(|(acting_key, _)| *acting_key == key)?;
     Some(default)
 }
 

@@ -20,11 +20,11 @@ pub const REPLACED_GIB: u64 = 1;
 
 /// The maximum number of consumer offsets remembered for a copy. Any others count as new, so the
 /// copy is kept until Kafka has expired them.
-const REMEMBERED_COMMITS: usize = 10_000;
+const REMEMBERED_OFFSETS: usize = 10_000;
 
 /// The facts that apply to all copies of a mirror.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings {
+pub struct MirrorWideFacts {
     pub keep_deleted: Option<Duration>,
     /// `mirror.policy.rescue`
     pub rescues: bool,
@@ -33,7 +33,7 @@ pub struct Surroundings {
     pub is_standby: bool,
 }
 
-impl Surroundings {
+impl MirrorWideFacts {
     /// The outlook of records that were deleted or saved at this time, if nobody uses them.
     pub fn expiry(self, since_ms: i64) -> Outlook {
         match self.keep_time() {
@@ -66,15 +66,15 @@ pub struct Consumers {
 }
 
 impl Consumers {
-    /// The checksums by which [`CopyFacts::first_commits`] recognises these offsets.
+    /// The checksums by which [`CopyFacts::first_offset_checksums`] recognises these offsets.
     pub fn checksums(&self) -> BTreeSet<i64> {
-        self.commits()
+        self.consumer_offsets()
             .map(|(_, sum)| sum)
-            .take(REMEMBERED_COMMITS)
+            .take(REMEMBERED_OFFSETS)
             .collect()
     }
 
-    fn commits(&self) -> impl Iterator<Item = (&Arc<str>, i64)> {
+    fn consumer_offsets(&self) -> impl Iterator<Item = (&Arc<str>, i64)> {
         self.offsets.iter().flat_map(|(group, offsets)| {
             offsets.iter().map(move |(partition, offset)| {
                 let place = i64::from(checksum(&format!("{group} {partition}")));
@@ -88,11 +88,11 @@ impl Consumers {
 #[derive(Clone, Copy, Debug)]
 pub struct CopyFacts<'f> {
     pub topic: &'f str,
-    pub surroundings: Surroundings,
+    pub surroundings: MirrorWideFacts,
     pub is_paused: bool,
     pub contents: &'f Contents,
     pub consumers: &'f Consumers,
-    pub first_commits: &'f BTreeSet<i64>,
+    pub first_offset_checksums: &'f BTreeSet<i64>,
     /// The retention that the deleted topic had; `None` if it was not recorded.
     pub retention: Option<&'f Retention>,
 }
@@ -138,9 +138,9 @@ impl CopyFacts<'_> {
         }
 
         // Kafka expires old offsets, so only additional ones are a sign of use.
-        let mut commits = self.consumers.commits();
-        match commits.find(|(_, sum)| !self.first_commits.contains(sum)) {
-            Some((group, _)) => Err(KeepReason::NewCommit(Arc::clone(group))),
+        let mut consumer_offsets = self.consumers.consumer_offsets();
+        match consumer_offsets.find(|(_, sum)| !self.first_offset_checksums.contains(sum)) {
+            Some((group, _)) => Err(KeepReason::NewCommittedOffset(Arc::clone(group))),
             None => Ok(()),
         }
     }
@@ -181,11 +181,11 @@ mod tests {
     /// A copy with ten records, which group `shop` has consumed.
     struct Case {
         topic: &'static str,
-        surroundings: Surroundings,
+        surroundings: MirrorWideFacts,
         is_paused: bool,
         contents: Contents,
         consumers: Consumers,
-        first_commits: BTreeSet<i64>,
+        first_offset_checksums: BTreeSet<i64>,
         retention: Option<Retention>,
     }
 
@@ -208,7 +208,7 @@ mod tests {
             };
             let mut case = Self {
                 topic: "orders",
-                surroundings: Surroundings {
+                surroundings: MirrorWideFacts {
                     keep_deleted: Some(Duration::from_secs(60)),
                     rescues: true,
                     survivor: Survivor::ById,
@@ -221,7 +221,7 @@ mod tests {
                     is_complete: true,
                 },
                 consumers: Consumers::default(),
-                first_commits: BTreeSet::new(),
+                first_offset_checksums: BTreeSet::new(),
                 retention: Some(retention("1000")),
             };
             case.commit_before_deletion(10);
@@ -237,7 +237,7 @@ mod tests {
 
         fn commit_before_deletion(&mut self, offset: i64) {
             self.commit(offset);
-            self.first_commits = self.consumers.checksums();
+            self.first_offset_checksums = self.consumers.checksums();
         }
 
         fn add_own_record(&mut self) {
@@ -251,7 +251,7 @@ mod tests {
                 is_paused: self.is_paused,
                 contents: &self.contents,
                 consumers: &self.consumers,
-                first_commits: &self.first_commits,
+                first_offset_checksums: &self.first_offset_checksums,
                 retention: self.retention.as_ref(),
             }
         }
@@ -279,7 +279,10 @@ mod tests {
                 |case| case.consumers.reader = Some("audit".into()),
                 KeepReason::Reader("audit".into()),
             ),
-            (|case| case.commit(11), KeepReason::NewCommit("shop".into())),
+            (
+                |case| case.commit(11),
+                KeepReason::NewCommittedOffset("shop".into()),
+            ),
         ];
         for (change, reason) in cases {
             let case = Case::after(change);

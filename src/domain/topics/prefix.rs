@@ -78,7 +78,7 @@ impl TopicPrefix {
     }
 
     /// True if the source name of `copy` shows that mirroring it would complete a cycle of mirrors.
-    pub fn closes_ring(&self, copy: &str) -> bool {
+    pub fn closes_cycle(&self, copy: &str) -> bool {
         self.loop_marks
             .iter()
             .any(|mark| self.at_source(copy).contains(mark))
@@ -116,7 +116,7 @@ mod tests {
             let mut name: Arc<str> = "orders".into();
             for (text, destination) in [("eu.", "us"), ("us.", "ap"), ("ap.", "eu")].repeat(3) {
                 let prefix = TopicPrefix::new(text, "states", has_names.then_some(destination));
-                if prefix.closes_ring(&prefix.copy(&name)) {
+                if prefix.closes_cycle(&prefix.copy(&name)) {
                     break;
                 }
                 name = prefix.copy(&name);

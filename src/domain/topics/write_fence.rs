@@ -138,14 +138,14 @@ impl ClusterAcls {
 
         let on_cluster = self.0.on(ResourceType::Cluster, CLUSTER_NAME);
         let marker_operations = [Operation::Alter, Operation::ClusterAction];
-        let own_rights = [
+        let own_permissions = [
             Holders::of(&self.on_topic(state_topic), &[Operation::Write], is_named),
             Holders::of(&on_cluster, &marker_operations, is_named),
         ];
         let is_own = |principal: &Arc<str>| {
             let has_by_name = |right: &Holders| right.named.contains(principal);
-            own_rights.iter().any(has_by_name)
-                && own_rights
+            own_permissions.iter().any(has_by_name)
+                && own_permissions
                     .iter()
                     .all(|right| right.is_everybody || has_by_name(right))
         };
@@ -154,7 +154,7 @@ impl ClusterAcls {
         others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
 
         let is_recognised = is_named || !own.is_empty();
-        let may_be_anybody = own_rights.iter().all(|right| right.is_everybody);
+        let may_be_anybody = own_permissions.iter().all(|right| right.is_everybody);
         if !is_recognised && may_be_anybody && !others.is_empty() {
             return None;
         }

@@ -27,7 +27,7 @@ const ENTRIES_PER_REQUEST: usize = 5_000;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The brokers should show the result of an election within this time.
-const SHOWN_WITHIN: Duration = Duration::from_secs(3);
+const ELECTION_VISIBLE_WITHIN: Duration = Duration::from_secs(3);
 
 /// The pause between two metadata requests while waiting for an election.
 const POLL_PAUSE: Duration = Duration::from_millis(25);
@@ -51,7 +51,7 @@ pub(super) enum Goal {
     /// The partition has the required epoch, and its original leader again.
     NeededEpoch,
     /// The partition has its original leader again, with any epoch.
-    FirstLeader,
+    OriginalLeader,
 }
 
 /// A set of partitions whose elections run in shared batches.
@@ -76,13 +76,15 @@ impl Elections<'_> {
             }
 
             let outcome = timeout(BATCH_TIMEOUT, self.run_batch(batch)).await;
-            match outcome.unwrap_or_else(|_| Err(no_answer())) {
+            match outcome.unwrap_or_else(|_| Err(not_responding())) {
                 Ok(()) => {}
                 Err(TakeoverError::Passing(error)) => {
                     self.last_error = Some(error);
                     sleep(RETRY_PAUSE).await;
                     // The election may have taken place.
-                    timeout(SHOWN_WITHIN, self.refresh_leaders()).await.ok();
+                    timeout(ELECTION_VISIBLE_WITHIN, self.refresh_leaders())
+                        .await
+                        .ok();
                 }
                 Err(TakeoverError::Refused(error)) => {
                     self.last_error = Some(error);
@@ -139,7 +141,7 @@ impl Elections<'_> {
     }
 
     async fn wait_until_shown(&mut self, mut pending: ElectionBatch) {
-        let deadline = Instant::now() + SHOWN_WITHIN;
+        let deadline = Instant::now() + ELECTION_VISIBLE_WITHIN;
         while !pending.is_empty() && Instant::now() < deadline {
             sleep(POLL_PAUSE).await;
             self.refresh_leaders().await;
@@ -214,7 +216,7 @@ impl Elections<'_> {
         states.records_here(mirror).await?;
 
         let outcome = timeout(BATCH_TIMEOUT, self.set_orders(&orders)).await;
-        let outcome = outcome.unwrap_or_else(|_| Err(no_answer()));
+        let outcome = outcome.unwrap_or_else(|_| Err(not_responding()));
         let is_unknown = matches!(outcome, Err(TakeoverError::Passing(_)));
         let mut failures = outcome.unwrap_or_else(|error| {
             orders
@@ -253,7 +255,7 @@ impl Elections<'_> {
             }));
         }
 
-        let deadline = Instant::now() + SHOWN_WITHIN;
+        let deadline = Instant::now() + ELECTION_VISIBLE_WITHIN;
         loop {
             let time_left = deadline.saturating_duration_since(Instant::now());
             let begun = epoch_ends(&self.context.destination, &pending, time_left).await;
@@ -282,7 +284,7 @@ fn election_requests(batch: &ElectionBatch) -> Vec<Vec<TopicPartition>> {
     requests
 }
 
-fn no_answer() -> TakeoverError {
+fn not_responding() -> TakeoverError {
     TakeoverError::Passing("the destination is not responding".to_owned())
 }
 

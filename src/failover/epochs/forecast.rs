@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::failover::epochs::of_consumer;
+use truemirror_domain::failover::epochs::epoch_of_consumer;
 use truemirror_domain::types::{LeaderEpoch, TopicPartition};
 use truemirror_kafka::consumer_groups::offsets::logs;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
@@ -44,15 +44,15 @@ async fn forecast_partitions(
     let mut repeats = repeated_offsets(context, &survey).await;
 
     let partitions = survey.into_iter().map(|(partition, epochs)| {
-        let obstacle = epochs.obstacle();
-        let steps = if obstacle.is_none() {
+        let blocker = epochs.blocker();
+        let steps = if blocker.is_none() {
             epochs.missing_steps()
         } else {
             0
         };
         EpochForecastPartition {
             steps,
-            obstacle: obstacle.map(Arc::from),
+            obstacle: blocker.map(Arc::from),
             repeated_offsets: repeats.remove(&partition).unwrap_or(UNKNOWN_OFFSETS),
             topic_name: partition.topic,
             partition_index: partition.partition,
@@ -82,7 +82,7 @@ async fn repeated_offsets(
             continue;
         };
         let previous_epoch = previous_epochs.get(partition).copied();
-        let consumer_epoch = of_consumer(epochs.source_epoch, previous_epoch, *copy.end());
+        let consumer_epoch = epoch_of_consumer(epochs.source_epoch, previous_epoch, *copy.end());
         if consumer_epoch >= epochs.copy.epoch {
             repeats.insert(partition.clone(), 0);
         } else {

@@ -21,7 +21,7 @@ use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::forecast::forecast;
-pub(crate) use self::survey::missing_right;
+pub(crate) use self::survey::missing_election_permission;
 
 /// The pause after a change in the state topic, so that topics that stop together share their
 /// requests.

@@ -114,7 +114,7 @@ async fn elect(
 
         elections.run(Goal::NeededEpoch, deadline).await?;
         elections
-            .run(Goal::FirstLeader, Instant::now() + RETURN_LIMIT)
+            .run(Goal::OriginalLeader, Instant::now() + RETURN_LIMIT)
             .await?;
         unrestored = elections.restore_orders().await?;
         elections.await_leaders().await;
@@ -163,7 +163,7 @@ fn choose_participants(
             Some(origin) => {
                 participants.insert(partition, Participant { origin, epochs });
             }
-            None if is_due(record) => report.add(&partition, epochs.obstacle()),
+            None if is_due(record) => report.add(&partition, epochs.blocker()),
             None => {}
         }
     }
@@ -187,7 +187,7 @@ fn origin_for_elections(
         return Some(origin.clone());
     }
 
-    let rises = is_due(record) && epochs.missing_steps() > 0 && epochs.obstacle().is_none();
+    let rises = is_due(record) && epochs.missing_steps() > 0 && epochs.blocker().is_none();
     if !rises {
         return None;
     }
@@ -203,7 +203,7 @@ fn why_not_raised(epochs: &PartitionEpochs, last_error: Option<&str>) -> Option<
     if epochs.missing_steps() == 0 {
         return None;
     }
-    let reason = epochs.obstacle().or_else(|| last_error.map(str::to_owned));
+    let reason = epochs.blocker().or_else(|| last_error.map(str::to_owned));
     Some(reason.unwrap_or_else(|| format!("the elections took longer than {RAISING_LIMIT:?}")))
 }
 

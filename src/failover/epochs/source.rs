@@ -60,7 +60,7 @@ fn changed_epochs(context: &MirrorContext) -> Vec<(Arc<str>, EpochChange)> {
         let Some(metadata) = leaders.topics.get(&topic) else {
             continue;
         };
-        let is_held = record.desired != DesiredState::Stopped && !record.was_with_clients();
+        let is_held = record.desired != DesiredState::Stopped && !record.belongs_to_clients();
         if !is_held || !is_same(record.source_topic_id, metadata) {
             continue;
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::epochs::{Leadership, Obstacle, needed};
+use truemirror_domain::failover::epochs::{EpochBlocker, Leadership, needed};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
@@ -54,12 +54,12 @@ impl PartitionEpochs {
 
     /// What keeps the partition from reaching the required epoch. `None` if it already has that
     /// epoch.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    pub(super) fn blocker(&self) -> Option<String> {
         if self.missing_steps() == 0 {
             return None;
         }
-        match self.copy.obstacle(self.needed) {
-            Some(obstacle) => Some(obstacle.to_string()),
+        match self.copy.blocker(self.needed) {
+            Some(blocker) => Some(blocker.to_string()),
             None => self.barrier.clone(),
         }
     }
@@ -115,12 +115,15 @@ pub(super) fn replica_calls(context: &MirrorContext, controller: Connection) -> 
 
 /// If the destination reports that the permission for elections is missing, a message that names it
 /// and says how to grant it.
-pub(crate) async fn missing_right(context: &MirrorContext) -> Option<String> {
+pub(crate) async fn missing_election_permission(context: &MirrorContext) -> Option<String> {
     let controller = connect_to_controller(context).await.ok()?;
-    missing_right_at(context, &controller).await
+    missing_election_permission_at(context, &controller).await
 }
 
-async fn missing_right_at(context: &MirrorContext, controller: &Connection) -> Option<String> {
+async fn missing_election_permission_at(
+    context: &MirrorContext,
+    controller: &Connection,
+) -> Option<String> {
     let cluster = describe_cluster(controller, TIMEOUT).await.ok()?;
     lacks(cluster.cluster_authorized_operations, ALTER).then(|| {
         let tools = context.destination.tools();
@@ -158,9 +161,11 @@ async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<
     };
     let mut survey = compare_epochs(context, records, topics);
 
-    if let Some(missing_right) = missing_right_at(context, &controller).await {
+    if let Some(missing_election_permission) =
+        missing_election_permission_at(context, &controller).await
+    {
         for epochs in survey.values_mut() {
-            epochs.barrier = Some(missing_right.clone());
+            epochs.barrier = Some(missing_election_permission.clone());
         }
         return Ok(survey);
     }
@@ -171,7 +176,7 @@ async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<
         .await;
     for partition in reassigning.map_err(|error| error.to_string())? {
         if let Some(epochs) = survey.get_mut(&partition) {
-            epochs.barrier = Some(Obstacle::Reassigning.to_string());
+            epochs.barrier = Some(EpochBlocker::Reassigning.to_string());
             epochs.is_reassigning = true;
         }
     }
@@ -256,7 +261,7 @@ mod tests {
 
     #[test]
     fn only_a_partition_with_a_low_epoch_has_a_blocker() {
-        let one_replica = Obstacle::OneReplica.to_string();
+        let one_replica = EpochBlocker::OneReplica.to_string();
         // The source has epoch 7. The copy has this epoch, these replicas and this barrier.
         let cases = [
             (7, 2, None, None),
@@ -268,7 +273,7 @@ mod tests {
             let copy = leadership(&partition(Some(1), epoch, replicas));
             let mut epochs = PartitionEpochs::new(copy, Some(&partition(Some(1), 7, 2)), []);
             epochs.barrier = barrier.map(str::to_owned);
-            assert_eq!(epochs.obstacle().as_deref(), expected, "{epochs:?}");
+            assert_eq!(epochs.blocker().as_deref(), expected, "{epochs:?}");
         }
     }
 }

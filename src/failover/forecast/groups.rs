@@ -104,11 +104,11 @@ fn repeats(
             None => return Err(format!("group {group}: the standby is not responding")),
         };
 
-        let commits = BySide {
+        let consumer_offsets = BySide {
             source,
             destination,
         };
-        let repeat = repeat_of(group, commits, copies);
+        let repeat = repeat_of(group, consumer_offsets, copies);
         if repeat.records > 0 || repeat.without_offset > 0 {
             repeats.push(repeat);
         }
@@ -122,7 +122,7 @@ fn repeats(
 /// on the destination. Only mirrored partitions count.
 fn repeat_of(
     group: Arc<str>,
-    commits: BySide<&BTreeMap<TopicPartition, Committed>>,
+    consumer_offsets: BySide<&BTreeMap<TopicPartition, Committed>>,
     copies: &Logs,
 ) -> Repeat {
     let mut repeat = Repeat {
@@ -130,11 +130,11 @@ fn repeat_of(
         records: 0,
         without_offset: 0,
     };
-    for (partition, at_source) in commits.source {
+    for (partition, at_source) in consumer_offsets.source {
         let Some(copy) = copies.get(partition) else {
             continue;
         };
-        match commits.destination.get(partition) {
+        match consumer_offsets.destination.get(partition) {
             Some(at_destination) => {
                 let records = repeated(at_source.offset, at_destination.offset, *copy.end());
                 repeat.records = repeat.records.saturating_add(records);

@@ -16,7 +16,7 @@ use tracing::{debug, info, warn};
 use truemirror_coordinator::{TopicSelector, Upstream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
-    Look, Successor, add_producers, aged, deleted, go_on_at, listed,
+    PartitionCheck, Successor, add_producers, aged, deleted, listed, rotate_to,
 };
 use truemirror_domain::reasons::with_command;
 use truemirror_domain::side::BySide;
@@ -180,23 +180,23 @@ impl WatchJob {
 
         // A failback records its stop before clients can write. So reading the state topic after
         // the end offsets accounts for all legitimate client records below them.
-        if has_news(topics, &ends) {
+        if has_changed_end_offsets(topics, &ends) {
             self.upstream.catch_up(source).await;
         }
 
-        let looks = self.plan_looks(topics, &ends);
-        let unnamed_producers = self.take_looks(topics, looks).await;
+        let looks = self.plan_reads(topics, &ends);
+        let unnamed_producers = self.run_reads(topics, looks).await;
         self.name_producers(topics, unnamed_producers).await;
     }
 
     /// Reads the logs until the timeout. Returns the producers whose transactional ID is not known
     /// yet.
-    async fn take_looks(
+    async fn run_reads(
         &mut self,
         topics: &mut WatchedTopics,
-        mut looks: Vec<(Log, Look)>,
+        mut looks: Vec<(Log, PartitionCheck)>,
     ) -> Vec<ProducerId> {
-        go_on_at(&mut looks, self.first_unread.as_ref(), |(log, _)| {
+        rotate_to(&mut looks, self.first_unread.as_ref(), |(log, _)| {
             &log.partition
         });
         let mut reads = Vec::new();
@@ -274,11 +274,11 @@ impl WatchJob {
 
     /// Plans the reads for all logs with a known end offset. Ends the watch of a topic that has
     /// moved back to the source, where producers may now write again.
-    fn plan_looks(
+    fn plan_reads(
         &self,
         topics: &mut WatchedTopics,
         ends: &BTreeMap<TopicPartition, i64>,
-    ) -> Vec<(Log, Look)> {
+    ) -> Vec<(Log, PartitionCheck)> {
         let MirrorContext {
             mirror,
             source,
@@ -327,7 +327,10 @@ impl WatchJob {
                 }
 
                 let log = Log::new(source, &key.partition, watch.topic_id).within(*request_timeout);
-                looks.push((log, Look::new(watched, *end, successor, tail_start)));
+                looks.push((
+                    log,
+                    PartitionCheck::new(watched, *end, successor, tail_start),
+                ));
             }
         }
         looks
@@ -376,7 +379,7 @@ impl WatchJob {
         for ((name, topic), is_written) in topics.iter().zip(written.unwrap_or_default()) {
             if is_written {
                 begun = begun.saturating_add(usize::from(topic.record.source_watch.is_none()));
-                log_news(mirror, name, topic);
+                log_changes(mirror, name, topic);
             }
         }
         if begun > 0 {
@@ -410,7 +413,7 @@ fn note_listing(
 }
 
 /// True if any end offset differs from the one recorded in its watch.
-fn has_news(topics: &WatchedTopics, ends: &BTreeMap<TopicPartition, i64>) -> bool {
+fn has_changed_end_offsets(topics: &WatchedTopics, ends: &BTreeMap<TopicPartition, i64>) -> bool {
     let watched_end = |partition: &TopicPartition| {
         let partitions = &topics.get(&partition.topic)?.watch.partitions;
         let index = usize::try_from(partition.partition).ok()?;
@@ -450,7 +453,7 @@ impl AlarmChange {
     }
 }
 
-fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
+fn log_changes(mirror: &str, topic: &str, watched: &WatchedTopic) {
     if watched.old_tail > 0 {
         warn!(
             mirror,
@@ -550,7 +553,11 @@ mod tests {
         let cases = [(0, 10, false), (0, 11, true), (0, 9, true), (1, 0, true)];
         for (index, end, expected) in cases {
             let ends = BTreeMap::from([(TopicPartition::new("orders", index), end)]);
-            assert_eq!(has_news(&topics, &ends), expected, "{ends:?}");
+            assert_eq!(
+                has_changed_end_offsets(&topics, &ends),
+                expected,
+                "{ends:?}"
+            );
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use truemirror_domain::append::is_of_truemirror;
-use truemirror_domain::failover::forgotten_producers::{Look, Sample, Written};
+use truemirror_domain::failover::forgotten_producers::{PartitionCheck, Sample, Written};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
 use truemirror_kafka::offsets::OffsetKind;
@@ -71,7 +71,7 @@ pub(super) async fn read_ends(
 
 /// Performs the reads planned in `look`. A log that has not grown and has no alarm needs no
 /// request.
-pub(super) async fn read_sample(log: &Log, look: &Look) -> Result<Sample, ReadError> {
+pub(super) async fn read_sample(log: &Log, look: &PartitionCheck) -> Result<Sample, ReadError> {
     let mut sample = Sample::default();
 
     // If the reverse mirror wrote the last record, the new offsets need not be read.

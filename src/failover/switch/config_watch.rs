@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::status::JobName;
@@ -53,7 +53,7 @@ struct Validation {
     at: Instant,
     /// The epoch of the topic's record, which has the configs to restore.
     state_epoch: i32,
-    blocker: Option<Difference>,
+    blocker: Option<ClusterDifference>,
 }
 
 impl Periodic for ConfigWatch<'_> {
@@ -131,7 +131,7 @@ impl ConfigWatch<'_> {
 
         for topic in topics {
             let difference = |detail| {
-                Difference::named(
+                ClusterDifference::named(
                     DifferenceKind::FinalConfigs,
                     Some(&topic),
                     JobName::Configs.name(),

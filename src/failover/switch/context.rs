@@ -70,13 +70,13 @@ impl Switcher {
         }
     }
 
-    pub(super) async fn copy_commits(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+    pub(super) async fn sync_offsets(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let Some(groups) = &self.groups else {
             return Ok(());
         };
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
-        groups.copy(topics).await.map_err(event_of)
+        groups.copy(topics).await.map_err(event_from_sync_error)
     }
 
     /// The warnings about these sorted topics, if their stop has not raised all leader epochs.
@@ -89,18 +89,18 @@ impl Switcher {
 
     /// Applies the rules of `status` to fresh offsets of all groups, so that none skips a record.
     /// After a failed ACL sync, also applies them to the ACLs that exist.
-    pub(super) async fn look_before_stop(
+    pub(super) async fn check_before_stop(
         &self,
         topics: &[Arc<str>],
         measured: &Measured,
     ) -> Result<(), Event> {
         match self
             .inspector
-            .look_before_stop(topics, self.context().request_timeout, measured)
+            .check_before_stop(topics, self.context().request_timeout, measured)
             .await
         {
             None => Ok(()),
-            Some(finding) if finding.is_obstacle() => Err(Event::Obstacle(format!(
+            Some(finding) if finding.is_blocker() => Err(Event::Blocker(format!(
                 "{}\nto do: {}",
                 finding.text, finding.remedy
             ))),
@@ -167,14 +167,14 @@ impl Switcher {
 }
 
 /// Converts a failed offset sync into the event that makes the switch wait or abort.
-pub(super) fn event_of(error: RoundError) -> Event {
+pub(super) fn event_from_sync_error(error: RoundError) -> Event {
     match error {
         RoundError::Unreached(what) => {
             Event::Waiting(format!("a broker did not respond to a request for {what}"))
         }
         RoundError::Passing(reason) => Event::Waiting(reason),
         RoundError::Failed(reason) | RoundError::Said(reason) => {
-            Event::Obstacle(format!("consumer offsets cannot be synced: {reason}"))
+            Event::Blocker(format!("consumer offsets cannot be synced: {reason}"))
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use truemirror_domain::failover::switch::{Event, Logs, Progress, Task};
+use truemirror_domain::failover::switch::{Event, Logs, Progress, SwitchAction};
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep};
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -43,8 +43,8 @@ impl Switcher {
             timeout(TIMEOUT, self.active_clients(&result.topics, &options)),
         );
 
-        if let Some(obstacle) = obstacle_of(checked.ok(), &mut progress) {
-            result.obstacle = Some(obstacle.into());
+        if let Some(blocker) = find_blocker(checked.ok(), &mut progress) {
+            result.obstacle = Some(blocker.into());
         }
 
         let active = active
@@ -61,18 +61,18 @@ impl Switcher {
         topics: &[Arc<str>],
         options: &SwitchOptions,
         progress: &mut Progress,
-    ) -> Task {
+    ) -> SwitchAction {
         let begun = Instant::now();
-        let mut task = Task::Read;
+        let mut task = SwitchAction::Read;
 
-        while progress.step() == SwitchStep::Check && !matches!(task, Task::GiveUp(_)) {
-            if task == Task::ReadLater {
+        while progress.step() == SwitchStep::Check && !matches!(task, SwitchAction::GiveUp(_)) {
+            if task == SwitchAction::ReadLater {
                 sleep(POLL_PAUSE).await;
             }
 
             let asked_at = begun.elapsed();
-            let event = if task == Task::CheckRights {
-                self.check_rights(topics, options, ready(())).await
+            let event = if task == SwitchAction::CheckPermissions {
+                self.check_permissions(topics, options, ready(())).await
             } else {
                 match self.read_logs(topics, options).await {
                     Ok(logs) => Event::Read { asked_at, logs },
@@ -91,7 +91,7 @@ impl Switcher {
 }
 
 /// Why a switch would be rejected. `next_task` is `None` if the check timed out.
-fn obstacle_of(next_task: Option<Task>, progress: &mut Progress) -> Option<String> {
+fn find_blocker(next_task: Option<SwitchAction>, progress: &mut Progress) -> Option<String> {
     let (task, remedy) = match next_task {
         Some(task) => (task, ""),
         // Syncing the offsets of thousands of busy groups can exceed the dry run's timeout.
@@ -102,7 +102,7 @@ fn obstacle_of(next_task: Option<Task>, progress: &mut Progress) -> Option<Strin
     };
 
     match task {
-        Task::GiveUp(reason) => Some(format!("{reason}{remedy}")),
+        SwitchAction::GiveUp(reason) => Some(format!("{reason}{remedy}")),
         _ => None,
     }
 }
@@ -122,23 +122,23 @@ mod tests {
     #[test]
     fn reports_a_blocker_only_if_the_check_would_abort_the_switch() {
         let cases = [
-            (Task::Read, None),
-            (Task::Fence, None),
-            (Task::CopyCommits, None),
+            (SwitchAction::Read, None),
+            (SwitchAction::Fence, None),
+            (SwitchAction::SyncOffsets, None),
             (
-                Task::GiveUp("orders-0 is FAILED".into()),
+                SwitchAction::GiveUp("orders-0 is FAILED".into()),
                 Some("orders-0 is FAILED"),
             ),
         ];
         for (task, expected) in cases {
-            let obstacle = obstacle_of(Some(task), &mut at_check());
-            assert_eq!(obstacle.as_deref(), expected);
+            let blocker = find_blocker(Some(task), &mut at_check());
+            assert_eq!(blocker.as_deref(), expected);
         }
     }
 
     #[test]
     fn a_timed_out_check_says_that_the_real_switch_repeats_it() {
-        let obstacle = obstacle_of(None, &mut at_check()).unwrap();
-        assert!(obstacle.ends_with("; switch --yes repeats this check within its --timeout"));
+        let blocker = find_blocker(None, &mut at_check()).unwrap();
+        assert!(blocker.ends_with("; switch --yes repeats this check within its --timeout"));
     }
 }

@@ -47,8 +47,8 @@ pub(super) async fn ask_source<T>(
     requests: impl Future<Output = Result<T, String>>,
 ) -> Result<T, Event> {
     match timeout(SILENT, requests).await {
-        Ok(response) => response.map_err(Event::Silent),
-        Err(_) => Err(Event::Silent(format!(
+        Ok(response) => response.map_err(Event::Unresponsive),
+        Err(_) => Err(Event::Unresponsive(format!(
             "{} did not respond within {SILENT:?}",
             source.name()
         ))),

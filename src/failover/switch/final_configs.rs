@@ -58,7 +58,7 @@ impl Switcher {
                 self.destination_name()
             ))
         });
-        blocker.map_or(Ok(()), |reason| Err(Event::Obstacle(reason)))
+        blocker.map_or(Ok(()), |reason| Err(Event::Blocker(reason)))
     }
 
     /// For each blocked topic, why its switch would be aborted. Errors are retriable.

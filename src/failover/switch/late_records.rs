@@ -104,7 +104,7 @@ async fn written_by_clients(
             if source_is_ahead {
                 return Ok(Some((partition, offsets.start)));
             }
-            let log = Log::new(&context.source, &partition, topic_id).with_patience(TIMEOUT);
+            let log = Log::new(&context.source, &partition, topic_id).with_retry_timeout(TIMEOUT);
             let writer = log.writer_at(offsets.start).await;
             let writer = writer.map_err(|error| chain(&error).to_string())?;
             let is_copy = writer.is_some_and(is_of_truemirror);

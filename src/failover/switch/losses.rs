@@ -15,7 +15,7 @@ use truemirror_kafka::consumer_groups::listing::read_all_groups;
 use super::context::Switcher;
 
 /// For each group, the partitions in which it has a committed offset.
-type Commits = BTreeMap<Arc<str>, BTreeSet<TopicPartition>>;
+type PartitionsByGroup = BTreeMap<Arc<str>, BTreeSet<TopicPartition>>;
 
 impl Switcher {
     /// The warnings for a switch of these sorted topics.
@@ -62,51 +62,51 @@ impl Switcher {
         let context = self.context();
         let is_left_out = |group: &str| self.groups.is_none() || !self.group_filter.matches(group);
         let source = self
-            .read_commits(&context.source, &is_left_out, topics)
+            .read_committed_offsets(&context.source, &is_left_out, topics)
             .await?;
         if source.is_empty() {
             return Ok(Vec::new());
         }
 
-        let has_commits = |group: &str| source.contains_key(group);
+        let has_offsets = |group: &str| source.contains_key(group);
         let destination = self
-            .read_commits(&context.destination, &has_commits, topics)
+            .read_committed_offsets(&context.destination, &has_offsets, topics)
             .await?;
-        Ok(groups_lacking_commits(&BySide {
+        Ok(groups_with_missing_offsets(&BySide {
             source,
             destination,
         }))
     }
 
-    async fn read_commits(
+    async fn read_committed_offsets(
         &self,
         cluster: &Cluster,
         selects_group: &(dyn Fn(&str) -> bool + Sync),
         topics: &[Arc<str>],
-    ) -> Result<Commits, String> {
+    ) -> Result<PartitionsByGroup, String> {
         let groups = read_all_groups(cluster, selects_group, self.context().request_timeout).await;
 
-        let mut commits = Commits::new();
+        let mut consumer_offsets = PartitionsByGroup::new();
         for (group, offsets) in groups.map_err(|error| error.to_string())?.offsets {
             for partition in offsets.unwrap_or_default().into_keys() {
                 if topics.binary_search(&partition.topic).is_ok() {
-                    commits
+                    consumer_offsets
                         .entry(Arc::clone(&group))
                         .or_default()
                         .insert(partition);
                 }
             }
         }
-        Ok(commits)
+        Ok(consumer_offsets)
     }
 }
 
 /// The groups that have a committed offset for some partition on the source, but not on the
 /// destination.
-fn groups_lacking_commits(commits: &BySide<Commits>) -> Vec<String> {
+fn groups_with_missing_offsets(consumer_offsets: &BySide<PartitionsByGroup>) -> Vec<String> {
     let mut groups = Vec::new();
-    for (group, at_source) in &commits.source {
-        let at_destination = commits.destination.get(group);
+    for (group, at_source) in &consumer_offsets.source {
+        let at_destination = consumer_offsets.destination.get(group);
         if at_destination.is_none_or(|at_destination| !at_source.is_subset(at_destination)) {
             groups.push(in_prose(group).to_string());
         }
@@ -118,16 +118,16 @@ fn groups_lacking_commits(commits: &BySide<Commits>) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn commits(partitions: &[i32]) -> Commits {
-        let mut commits = Commits::new();
+    fn consumer_offsets(partitions: &[i32]) -> PartitionsByGroup {
+        let mut consumer_offsets = PartitionsByGroup::new();
         for index in partitions {
             let partition = TopicPartition::of(&"orders".into(), *index);
-            commits
+            consumer_offsets
                 .entry("billing".into())
                 .or_default()
                 .insert(partition);
         }
-        commits
+        consumer_offsets
     }
 
     #[test]
@@ -141,12 +141,16 @@ mod tests {
             (&[], &[0], &[]),
         ];
         for (source, destination, expected) in cases {
-            let commits = BySide {
+            let consumer_offsets = BySide {
                 source,
                 destination,
             }
-            .map(commits);
-            assert_eq!(groups_lacking_commits(&commits), expected, "{commits:?}");
+            .map(consumer_offsets);
+            assert_eq!(
+                groups_with_missing_offsets(&consumer_offsets),
+                expected,
+                "{consumer_offsets:?}"
+            );
         }
     }
 }

@@ -64,7 +64,7 @@ impl Switcher {
         for pattern in patterns {
             matcher
                 .push(pattern)
-                .map_err(|error| Event::Obstacle(error.to_string()))?;
+                .map_err(|error| Event::Blocker(error.to_string()))?;
         }
 
         let mut partitions = SwitchPartitions::default();
@@ -165,7 +165,7 @@ impl Switcher {
             .iter()
             .find(|topic| model.replacement(&context.mirror, topic).awaits_operator())
         {
-            Some(topic) => Err(Event::Obstacle(format!(
+            Some(topic) => Err(Event::Blocker(format!(
                 "topic {topic} was deleted and recreated on {}, and {} still has the old records; \
                  see what to do with: truemirror status",
                 self.source_name(),
@@ -197,7 +197,7 @@ impl Switcher {
                 && is_new(name)
                 && !belongs_to_others(name)
             {
-                return Err(Event::Obstacle(format!("topic {name} is FAILED: {reason}")));
+                return Err(Event::Blocker(format!("topic {name} is FAILED: {reason}")));
             }
         }
         Ok(())
@@ -219,7 +219,7 @@ impl Switcher {
             if matcher.matches(&name) && source.topics.contains_key(&name) {
                 let reason = pairing.reason(reason, from_ref(&name));
                 let reason = Reason::new(code, format!("topic {name}: {reason}"));
-                return Err(Event::Obstacle(reason_text::encode(&reason)));
+                return Err(Event::Blocker(reason_text::encode(&reason)));
             }
         }
         Ok(())
@@ -253,7 +253,7 @@ impl Switcher {
             }
 
             // A broker that has just started may not know the topic yet.
-            return Err(Event::Silent(format!(
+            return Err(Event::Unresponsive(format!(
                 "{} does not list topic {topic}, or the topic was recreated",
                 self.source_name()
             )));

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::switch::{Event, Progress, Task};
+use truemirror_domain::failover::switch::{Event, Progress, SwitchAction};
 use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -23,7 +23,7 @@ use truemirror_readiness::Measured;
 use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::context::Switcher;
-use super::context::event_of;
+use super::context::event_from_sync_error;
 use super::ends::read_ends;
 use super::last_rounds::check_failures;
 use super::late_records::late_records_warning;
@@ -172,12 +172,12 @@ impl<'s> SwitchRun<'s> {
             self.switcher.source_name(),
             self.clock.now(),
         );
-        let mut task = Task::Read;
+        let mut task = SwitchAction::Read;
         let mut last_task_began = Instant::now();
 
         loop {
             match &task {
-                Task::Stop => {
+                SwitchAction::Stop => {
                     if let Some(reason) = progress.reason() {
                         let mirror = &self.switcher.context().mirror;
                         warn!(
@@ -189,11 +189,14 @@ impl<'s> SwitchRun<'s> {
                     }
                     return self.stop(last_task_began).await;
                 }
-                Task::GiveUp(reason) => {
+                SwitchAction::GiveUp(reason) => {
                     return self.record(SwitchStep::GivingUp, Some(reason)).await;
                 }
-                Task::ReadLater => sleep(POLL_PAUSE).await,
-                Task::Read | Task::CheckRights | Task::Fence | Task::CopyCommits => {}
+                SwitchAction::ReadLater => sleep(POLL_PAUSE).await,
+                SwitchAction::Read
+                | SwitchAction::CheckPermissions
+                | SwitchAction::Fence
+                | SwitchAction::SyncOffsets => {}
             }
             self.record_progress(progress.step(), progress.reason())
                 .await?;
@@ -208,16 +211,19 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    async fn do_task(&mut self, task: &Task) -> Result<Event, Interrupted> {
+    async fn do_task(&mut self, task: &SwitchAction) -> Result<Event, Interrupted> {
         match task {
-            Task::CheckRights => Ok(self.prepare_and_check_rights().await),
-            Task::Fence => Ok(self.set_fence().await),
-            Task::CopyCommits => Ok(self.copy_last_changes().await),
-            Task::Read | Task::ReadLater | Task::Stop | Task::GiveUp(_) => self.read_logs().await,
+            SwitchAction::CheckPermissions => Ok(self.prepare_and_check_permissions().await),
+            SwitchAction::Fence => Ok(self.set_fence().await),
+            SwitchAction::SyncOffsets => Ok(self.copy_last_changes().await),
+            SwitchAction::Read
+            | SwitchAction::ReadLater
+            | SwitchAction::Stop
+            | SwitchAction::GiveUp(_) => self.read_logs().await,
         }
     }
 
-    async fn prepare_and_check_rights(&mut self) -> Event {
+    async fn prepare_and_check_permissions(&mut self) -> Event {
         let switcher = self.switcher;
         let topics = &self.switch.topics;
 
@@ -227,7 +233,7 @@ impl<'s> SwitchRun<'s> {
 
         let (losses, event) = tokio::join!(
             Box::pin(switcher.losses(topics)),
-            Box::pin(switcher.check_rights(topics, &self.switch.options, config_sync))
+            Box::pin(switcher.check_permissions(topics, &self.switch.options, config_sync))
         );
         self.losses = Some(losses);
         self.validated_at = Some(Instant::now());
@@ -237,7 +243,7 @@ impl<'s> SwitchRun<'s> {
     async fn set_fence(&self) -> Event {
         match self.switcher.fence.set(&self.switch.topics).await {
             Ok(()) => Event::Fenced,
-            Err(error) => Event::Obstacle(chain(&error).to_string()),
+            Err(error) => Event::Blocker(chain(&error).to_string()),
         }
     }
 
@@ -255,11 +261,11 @@ impl<'s> SwitchRun<'s> {
             .validated_at
             .is_none_or(|at| at.elapsed() > VALIDATION_LIFETIME)
         {
-            if let Err(obstacle) = switcher
+            if let Err(blocker) = switcher
                 .validate_final_configs(topics, &self.switch.options)
                 .await
             {
-                return obstacle;
+                return blocker;
             }
             self.validated_at = Some(Instant::now());
         }
@@ -269,9 +275,9 @@ impl<'s> SwitchRun<'s> {
 
         // The comparison of the logs follows, and sees the markers of all transactions that have
         // ended by now.
-        let (transactions, commits, share_group_warning, fence_warning, failed_jobs) = tokio::join!(
+        let (transactions, consumer_offsets, share_group_warning, fence_warning, failed_jobs) = tokio::join!(
             switcher.check_transactions(topics),
-            switcher.copy_commits(topics),
+            switcher.sync_offsets(topics),
             Box::pin(switcher.share_group_warning(topics)),
             OptionFuture::from(fence_warning),
             switcher.context().jobs.last_rounds()
@@ -284,20 +290,20 @@ impl<'s> SwitchRun<'s> {
             ..Measured::default()
         };
         let jobs = check_failures(failed_jobs, &mut self.last_warnings);
-        if let Err(event) = jobs.and(transactions).and(commits) {
+        if let Err(event) = jobs.and(transactions).and(consumer_offsets) {
             return event;
         }
 
-        if let Err(event) = switcher.look_before_stop(topics, &measured).await {
+        if let Err(event) = switcher.check_before_stop(topics, &measured).await {
             return event;
         }
 
         match switcher.carry_late_offsets(&self.switch.options).await {
             Ok(warnings) => {
                 self.last_warnings.extend(warnings);
-                Event::Committed
+                Event::OffsetsSynced
             }
-            Err(error) => event_of(error),
+            Err(error) => event_from_sync_error(error),
         }
     }
 
@@ -321,7 +327,7 @@ impl<'s> SwitchRun<'s> {
                 .find(|topic| self.switch.options.names.contains(topic));
             if named.is_some() || remaining.is_empty() {
                 let refusal = SwitchRefusal::Unmirrored(Arc::clone(named.unwrap_or(first)));
-                return Ok(Event::Obstacle(refusal.to_string()));
+                return Ok(Event::Blocker(refusal.to_string()));
             }
 
             // A recreated topic is added again as soon as it is mirrored.

@@ -27,7 +27,7 @@ pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event>
         DesiredState::Mirroring => (Code::AwaitsRepair, "is being recreated or truncated"),
     };
     let reason = Reason::new(code, format!("topic {topic} {predicate}"));
-    Err(Event::Obstacle(reason_text::encode(&reason)))
+    Err(Event::Blocker(reason_text::encode(&reason)))
 }
 
 /// Whether mirroring of a healthy partition has started.
@@ -48,11 +48,11 @@ pub(super) fn check_partition(
     if value.state == PartitionState::Failed {
         let reason = value.error_message.as_deref();
         let reason = reason_text::reword(reason.unwrap_or("the reason is unknown"));
-        return Err(Event::Obstacle(format!("{partition} is FAILED: {reason}")));
+        return Err(Event::Blocker(format!("{partition} is FAILED: {reason}")));
     }
 
     if value.fill_stage != FillStage::None {
-        return Err(Event::Obstacle(format!(
+        return Err(Event::Blocker(format!(
             "{partition} still has fillers that consumers would see; switch when truemirror \
              describe shows it as MIRRORING"
         )));
@@ -141,7 +141,7 @@ mod tests {
         for (record, expected) in cases {
             match (check_topic("orders", &record), expected) {
                 (Ok(()), None) => {}
-                (Err(Event::Obstacle(reason)), Some(words)) => {
+                (Err(Event::Blocker(reason)), Some(words)) => {
                     assert!(reason.to_string().contains(words), "{reason}");
                 }
                 (outcome, _) => panic!("{record:?}: {outcome:?}"),
@@ -175,7 +175,7 @@ mod tests {
                 Ok(CopyState::Mirroring) => "compares",
                 Ok(CopyState::NotBegun) => "copies first",
                 Err(Event::Waiting(_)) => "waits",
-                Err(Event::Obstacle(_)) => "gives up",
+                Err(Event::Blocker(_)) => "gives up",
                 Err(event) => panic!("{event:?}"),
             };
             assert_eq!(outcome, expected, "{state} {fill_stage:?}");

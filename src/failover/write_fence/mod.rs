@@ -78,7 +78,7 @@ impl WriteFence {
         let denials = self.denials();
         let acls = denials.all_acls().await?;
 
-        if lacks(self.cluster_rights().await?, ALTER) {
+        if lacks(self.cluster_permissions().await?, ALTER) {
             let remedy = tools.remedy(&["Alter"], &["--cluster"]);
             return Err(WriteFenceError::MissingAlter { remedy });
         }
@@ -98,7 +98,7 @@ impl WriteFence {
     }
 
     /// The bit set of operations that truemirror is authorized to perform on the source cluster.
-    async fn cluster_rights(&self) -> Result<i32, AclError> {
+    async fn cluster_permissions(&self) -> Result<i32, AclError> {
         let denials = self.denials();
         let connection = self.context.source.any(Lane::Control).await?;
         let cluster = describe_cluster(&connection, denials.timeout).await;

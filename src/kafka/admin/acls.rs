@@ -240,7 +240,7 @@ pub async fn may_describe_group(
         Err(error) => match error.code() {
             Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => Ok(false),
             // The broker sends these codes only for groups that we may describe.
-            Some(code) if code.is_of_coordinator() => Ok(true),
+            Some(code) if code.is_coordinator_error() => Ok(true),
             _ => Err(error),
         },
     }

@@ -69,8 +69,8 @@ impl AdminError {
 
     /// True if the broker rejects a config or another part of the request, for example by a policy.
     #[doc(hidden)]
-    pub fn blames_a_config(&self) -> bool {
-        self.code().is_some_and(ErrorCode::blames_a_config)
+    pub fn is_config_error(&self) -> bool {
+        self.code().is_some_and(ErrorCode::is_config_error)
     }
 
     /// The broker's error code, if it responded with one.

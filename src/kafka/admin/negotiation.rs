@@ -126,7 +126,7 @@ impl Negotiator<'_> {
                     concessions: Vec::new(),
                 });
             }
-            Err(error) if error.blames_a_config() => {}
+            Err(error) if error.is_config_error() => {}
             Err(error) => return Err(error),
         }
 
@@ -318,7 +318,7 @@ impl Negotiator<'_> {
 
 fn answer<T>(outcome: Result<T, AdminError>) -> Answer<T> {
     match outcome {
-        Err(error) if !error.blames_a_config() => Err(error),
+        Err(error) if !error.is_config_error() => Err(error),
         outcome => Ok(outcome),
     }
 }

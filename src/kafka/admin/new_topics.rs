@@ -129,7 +129,7 @@ impl WantedTopic {
     ) -> Result<TopicId, AdminError> {
         let validate_only = false;
         match create_topic(controller, &self.topic, validate_only, timeout).await {
-            Err(error) if error.blames_a_config() => {}
+            Err(error) if error.is_config_error() => {}
             created => return created,
         }
 

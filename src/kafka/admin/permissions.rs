@@ -152,7 +152,7 @@ pub fn lacks(allowed: i32, operation: Operation) -> bool {
 
 /// True if Alter on the cluster is enough for WriteTxnMarkers, which is the case since Kafka 3.8
 /// (KIP-1037). Brokers do not report their version, but the same release added FindCoordinator v5.
-pub fn takes_markers_with_alter(connection: &Connection) -> bool {
+pub fn accepts_markers_with_alter(connection: &Connection) -> bool {
     connection.offers::<FindCoordinatorRequest>(5)
 }
 

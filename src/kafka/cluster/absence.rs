@@ -17,7 +17,7 @@ const EMPTY_FOR: Duration = Duration::from_secs(15);
 
 /// Whether the cluster has any topic, as far as the client knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Presence {
+pub(super) enum TopicPresence {
     /// There is no evidence that the cluster has topics.
     #[default]
     NoTopics,
@@ -26,9 +26,9 @@ pub(super) enum Presence {
     EmptySince(Instant),
 }
 
-impl Presence {
+impl TopicPresence {
     /// Processes a listing of all topics. Returns false if it may have come from a starting broker.
-    pub(super) fn believes(&mut self, listing: &Metadata, now: Instant) -> bool {
+    pub(super) fn accepts_listing(&mut self, listing: &Metadata, now: Instant) -> bool {
         *self = match *self {
             _ if shows_any_topic(listing) => Self::HasTopics,
             Self::HasTopics => Self::EmptySince(now),
@@ -62,18 +62,18 @@ mod tests {
     fn an_empty_listing_of_a_cluster_that_had_topics_is_trusted_only_after_a_delay() {
         let empty = Metadata::default();
         let start = Instant::now();
-        let mut presence = Presence::HasTopics;
+        let mut presence = TopicPresence::HasTopics;
 
-        assert!(!presence.believes(&empty, start));
-        assert!(!presence.believes(&empty, start + Duration::from_secs(1)));
+        assert!(!presence.accepts_listing(&empty, start));
+        assert!(!presence.accepts_listing(&empty, start + Duration::from_secs(1)));
 
         presence.note_failure();
-        assert!(!presence.believes(&empty, start + EMPTY_FOR));
-        assert!(presence.believes(&empty, start + EMPTY_FOR * 2));
+        assert!(!presence.accepts_listing(&empty, start + EMPTY_FOR));
+        assert!(presence.accepts_listing(&empty, start + EMPTY_FOR * 2));
     }
 
     #[test]
     fn an_empty_listing_of_a_new_cluster_is_trusted_immediately() {
-        assert!(Presence::default().believes(&Metadata::default(), Instant::now()));
+        assert!(TopicPresence::default().accepts_listing(&Metadata::default(), Instant::now()));
     }
 }

@@ -81,14 +81,14 @@ impl Contact {
     /// Records that the cluster has responded to another process. It is alive, even if this process
     /// cannot reach it.
     #[doc(hidden)]
-    pub fn answered_elsewhere(&self) {
+    pub fn responded_elsewhere(&self) {
         self.seen().last_answer = Some(Instant::now());
     }
 
     /// Records that another process has seen a sign of life from a broker, but received no response
     /// either.
     #[doc(hidden)]
-    pub fn hindered_elsewhere(&self) {
+    pub fn blocked_elsewhere(&self) {
         self.sign_of_life.note(Instant::now());
     }
 

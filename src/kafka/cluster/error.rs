@@ -154,7 +154,7 @@ fn connect_message<'e>(name: &str, label: &Label, error: &'e ConnectError) -> Me
     let answers = |address: &Address| format!("{name} is reachable at {address}");
 
     match error {
-        ConnectError::Login { address, source } if !source.is_unanswered() => {
+        ConnectError::Login { address, source } if !source.is_no_response() => {
             login_message(&answers(address), label, source)
         }
         ConnectError::Tls { address, source } if is_certificate_failure(error) => {
@@ -196,7 +196,7 @@ fn tls_text(answers: &str, label: &Label, error: &TlsError) -> String {
             format!("rejected the TLS handshake ({alert}): {why}"),
             label.certificate.as_ref(),
         ),
-        _ if error.may_lack_authority() => (error.to_string(), label.authorities.as_ref()),
+        _ if error.may_be_untrusted_ca() => (error.to_string(), label.ca_file.as_ref()),
         _ => (error.to_string(), None),
     };
 
@@ -241,7 +241,7 @@ mod tests {
         let label = Arc::new(Label {
             name: Some("eu".into()),
             secret: Some("/secret".into()),
-            authorities: Some("/ca".into()),
+            ca_file: Some("/ca".into()),
             certificate: Some("/cert".into()),
         });
 

@@ -7,15 +7,15 @@
 //! kind. The only request that this file sends is Metadata.
 
 mod absence;
+pub mod access_blocker;
 mod acl_commands;
 pub mod contact;
 pub(crate) mod coordinators;
 mod error;
 mod finished_ranges;
-pub mod hindrance;
 pub mod leaders;
-mod silent_brokers;
 pub mod tools;
+mod unresponsive_brokers;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -38,7 +38,7 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
 use truemirror_wire::api::admin::text;
 
-use self::absence::{Presence, shows_any_topic};
+use self::absence::{TopicPresence, shows_any_topic};
 pub use crate::cluster::error::ClusterError;
 use crate::cluster::finished_ranges::FinishedRanges;
 use crate::cluster::leaders::LowerEpochs;
@@ -65,7 +65,7 @@ const REFRESH_TRIES: u32 = 3;
 
 /// The interval between liveness probes while a connection is throttled. It is shorter than the
 /// time after which a failover treats its source as unresponsive.
-const PULSE_INTERVAL: Duration = Duration::from_millis(500);
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
@@ -192,7 +192,7 @@ struct ClusterState {
     is_replaced: AtomicBool,
     /// The last listing of all topics had `__consumer_offsets`.
     lists_consumer_offsets: AtomicBool,
-    presence: Mutex<Presence>,
+    presence: Mutex<TopicPresence>,
     sign_of_life: SignOfLife,
     tasks: TaskTracker,
 }
@@ -425,7 +425,7 @@ impl Cluster {
     /// takes to start.
     #[doc(hidden)]
     pub fn expect_topics(&self) {
-        *self.inner.presence() = Presence::HasTopics;
+        *self.inner.presence() = TopicPresence::HasTopics;
     }
 
     /// Requests a refresh of the topics of interest in the background. It begins at once, or a
@@ -495,7 +495,7 @@ impl ClusterState {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn presence(&self) -> MutexGuard<'_, Presence> {
+    fn presence(&self) -> MutexGuard<'_, TopicPresence> {
         self.presence.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -591,7 +591,7 @@ impl ClusterState {
                     self.is_replaced.store(false, Ordering::Relaxed);
 
                     let is_believed = if is_for_all_topics || shows_any_topic(&metadata) {
-                        self.presence().believes(&metadata, Instant::now())
+                        self.presence().accepts_listing(&metadata, Instant::now())
                     } else {
                         self.confirms_absence(&metadata, &connection).await
                     };
@@ -648,29 +648,30 @@ impl ClusterState {
 
         // The broker may have received its topics between the two requests.
         let is_back = |name: &Arc<str>| listing.id_of(name) == Some(leaders.topic_id(name));
-        self.presence().believes(&listing, Instant::now()) && !vanished.into_iter().any(is_back)
+        self.presence().accepts_listing(&listing, Instant::now())
+            && !vanished.into_iter().any(is_back)
     }
 
     /// A throttled connection receives nothing, sometimes for minutes, whether its broker is alive
     /// or not. Brokers throttle each connection separately, so this probes liveness on another one.
     /// Never returns.
-    async fn take_pulse_while_muted(&self) {
-        let is_of_caller = |key: &Key| key.lane() != PoolLane::Pulse;
+    async fn probe_while_throttled(&self) {
+        let is_of_caller = |key: &Key| key.lane() != PoolLane::Liveness;
         loop {
             self.pool.until_throttled().await;
-            sleep(PULSE_INTERVAL).await;
+            sleep(LIVENESS_INTERVAL).await;
 
             while self.pool.muted().iter().any(is_of_caller) {
-                if self.has_pulse().await {
+                if self.probe_liveness().await {
                     self.sign_of_life.note(Instant::now());
                 }
-                sleep(PULSE_INTERVAL).await;
+                sleep(LIVENESS_INTERVAL).await;
             }
         }
     }
 
-    async fn has_pulse(&self) -> bool {
-        let Ok(connection) = self.any(PoolLane::Pulse).await else {
+    async fn probe_liveness(&self) -> bool {
+        let Ok(connection) = self.any(PoolLane::Liveness).await else {
             return false;
         };
 
@@ -793,6 +794,6 @@ async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = work => {}
-        () = inner.take_pulse_while_muted() => {}
+        () = inner.probe_while_throttled() => {}
     }
 }

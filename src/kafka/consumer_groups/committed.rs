@@ -26,5 +26,5 @@ pub type GroupOffsets = Result<BTreeMap<TopicPartition, Committed>, ErrorCode>;
 
 /// True for a retriable error: a coordinator is moving, or is still loading its state.
 pub fn is_retriable_group_error(code: ErrorCode) -> bool {
-    code.is_of_coordinator() || is_retriable_leader_error(code)
+    code.is_coordinator_error() || is_retriable_leader_error(code)
 }

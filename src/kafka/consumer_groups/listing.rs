@@ -241,7 +241,7 @@ async fn coordinators_of(
     // Any other error is about a group id that truemirror may not describe, and would not list.
     if found
         .values()
-        .any(|found| found.is_err_and(|code| code.is_of_coordinator()))
+        .any(|found| found.is_err_and(|code| code.is_coordinator_error()))
     {
         return Err(IncompleteListing::NoCoordinator);
     }

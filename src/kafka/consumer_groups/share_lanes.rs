@@ -15,7 +15,9 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::Cluster;
 use crate::consumer_groups::committed::GroupOffsets;
-use crate::consumer_groups::share_offsets::{as_commits, describe_shares, fetch_share_offsets};
+use crate::consumer_groups::share_offsets::{
+    as_committed_offsets, describe_shares, fetch_share_offsets,
+};
 use crate::consumer_groups::share_progress::read_share_progress;
 use crate::network::connect::ConnectError;
 use crate::network::connection::Connection;
@@ -93,7 +95,9 @@ impl Coordinator<'_> {
             Side::Source => {
                 let groups =
                     read_share_progress(self.cluster, &connection, groups, self.timeout).await;
-                Some(as_commits(groups.ok()?, |progress| progress.position))
+                Some(as_committed_offsets(groups.ok()?, |progress| {
+                    progress.position
+                }))
             }
             Side::Destination => fetch_share_offsets(&connection, groups, self.timeout)
                 .await

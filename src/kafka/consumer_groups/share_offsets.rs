@@ -44,11 +44,11 @@ pub async fn fetch_share_offsets(
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
     let groups = describe_shares(connection, groups, timeout).await?;
-    Ok(as_commits(groups, |state| state.start_offset))
+    Ok(as_committed_offsets(groups, |state| state.start_offset))
 }
 
 /// Presents each partition of each share group as a committed offset, which `offset_of` supplies.
-pub(super) fn as_commits<T>(
+pub(super) fn as_committed_offsets<T>(
     groups: BTreeMap<Arc<str>, Result<BTreeMap<TopicPartition, T>, ErrorCode>>,
     offset_of: fn(T) -> i64,
 ) -> Vec<(Arc<str>, GroupOffsets)> {

@@ -183,7 +183,7 @@ impl GroupMember {
         self.failures = self.failures.saturating_add(1);
         let message = chain(error);
         let is_settling =
-            matches!(error, CallError::Refused { code, .. } if code.is_of_coordinator());
+            matches!(error, CallError::Refused { code, .. } if code.is_coordinator_error());
         let warning_threshold = if is_settling {
             SETTLING_FAILURES_BEFORE_WARNING
         } else {

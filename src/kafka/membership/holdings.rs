@@ -1,5 +1,5 @@
 //! Tracks which partitions this process owns in the Kafka group of truemirror processes
-//! (*sidecars*), and which ones it must release after a rebalance. `Holdings` is the group member's
+//! (*sidecars*), and which ones it must release after a rebalance. `OwnedPartitions` is the group member's
 //! own record. The tasks that do the mirroring watch it as a `Membership` through a `GroupHandle`,
 //! and use the same handle to report that they have released a partition.
 
@@ -306,7 +306,7 @@ pub(super) enum Continuity {
 
 /// The partitions that the member owns. Only the member changes them.
 #[derive(Debug)]
-pub(super) struct Holdings {
+pub(super) struct OwnedPartitions {
     mailbox: Arc<Mailbox>,
     published: watch::Sender<Arc<Membership>>,
     held: BTreeSet<TopicPartition>,
@@ -314,7 +314,7 @@ pub(super) struct Holdings {
     gaps: u64,
 }
 
-impl Holdings {
+impl OwnedPartitions {
     pub(super) fn new() -> (Self, Arc<Mailbox>, watch::Receiver<Arc<Membership>>) {
         let mailbox = Arc::<Mailbox>::default();
         let (published, membership) = watch::channel(Arc::default());
@@ -401,8 +401,8 @@ mod tests {
         numbers.iter().map(tp).collect()
     }
 
-    fn handle() -> (Holdings, GroupHandle) {
-        let (holdings, mailbox, membership) = Holdings::new();
+    fn handle() -> (OwnedPartitions, GroupHandle) {
+        let (holdings, mailbox, membership) = OwnedPartitions::new();
         let lease = Lease::new(std::time::Duration::from_secs(9));
         let handle = GroupHandle {
             mailbox,

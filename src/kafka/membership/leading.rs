@@ -24,7 +24,7 @@ use super::{Identity, StateTopicName, Wanted};
 
 /// What the leader remembers about the generation that it leads.
 #[derive(Debug)]
-pub(super) struct Leading {
+pub(super) struct LeaderState {
     /// The fingerprint of the latest work for which the current assignment is still right. 0 if it
     /// is unknown.
     pub(super) work_fingerprint: u64,
@@ -46,7 +46,7 @@ struct Plan {
     target: Shares,
 }
 
-impl Leading {
+impl LeaderState {
     /// A leader that did not compute the current assignment.
     pub(super) fn inherited(work_fingerprint: u64) -> Self {
         Self {
@@ -66,7 +66,11 @@ impl Leading {
 
     /// True if `work` needs a different assignment from the one that the group has or is moving to.
     /// Otherwise remembers the fingerprint of `work`.
-    pub(super) fn wants_another(&mut self, work: &[Work], own_offer: Option<&Offer>) -> bool {
+    pub(super) fn needs_new_assignment(
+        &mut self,
+        work: &[Work],
+        own_offer: Option<&Offer>,
+    ) -> bool {
         let fingerprint = fingerprint(work);
         if fingerprint == self.work_fingerprint {
             return false;
@@ -191,7 +195,7 @@ pub(super) struct LeaderInputs<'a> {
     pub(super) work: &'a Wanted,
     pub(super) own_offer: Option<&'a Offer>,
     /// The previous generation, if this member led that one too.
-    pub(super) before: Option<&'a Leading>,
+    pub(super) before: Option<&'a LeaderState>,
     pub(super) state_topic: &'a StateTopicName,
 }
 
@@ -203,7 +207,7 @@ pub(super) fn lead(
     generation: i32,
     subscriptions: &[JoinGroupResponseMember],
     inputs: LeaderInputs<'_>,
-) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
+) -> Result<(LeaderState, Vec<SyncGroupRequestAssignment>), EncodeError> {
     let LeaderInputs {
         work,
         own_offer,
@@ -246,7 +250,7 @@ pub(super) fn lead(
         given: assignment.now,
         target: assignment.target,
     };
-    let leading = Leading {
+    let leading = LeaderState {
         work_fingerprint,
         plan: Some(plan),
     };
@@ -404,8 +408,8 @@ mod tests {
         generation: i32,
         joined: &[JoinGroupResponseMember],
         wanted: &Wanted,
-        before: Option<&Leading>,
-    ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
+        before: Option<&LeaderState>,
+    ) -> Result<(LeaderState, Vec<SyncGroupRequestAssignment>), EncodeError> {
         let inputs = LeaderInputs {
             work: wanted,
             own_offer: None,
@@ -510,7 +514,7 @@ mod tests {
         let both = [joins("a", 1, &[0, 1, 2, 3]), joins("b", -1, &[])];
         let (second, _) = lead(2, &both, &work(4), Some(&first)).unwrap();
         assert_eq!(second.unowned(&work(4).unwrap()), 2, "on their way");
-        assert_eq!(Leading::inherited(1).unowned(&work(4).unwrap()), 0);
+        assert_eq!(LeaderState::inherited(1).unowned(&work(4).unwrap()), 0);
     }
 
     #[test]
@@ -567,25 +571,25 @@ mod tests {
     #[test]
     fn the_leader_rebalances_only_if_new_work_changes_the_target_assignment() {
         let (mut leading, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
-        assert!(!leading.wants_another(&work(4).unwrap(), None));
+        assert!(!leading.needs_new_assignment(&work(4).unwrap(), None));
         let mut elsewhere = work(4).unwrap().to_vec();
         elsewhere[0].leader = Some(BrokerId(3));
         assert!(
-            !leading.wants_another(&elsewhere, None),
+            !leading.needs_new_assignment(&elsewhere, None),
             "nobody stands beside broker 3"
         );
-        assert!(leading.wants_another(&work(5).unwrap(), None));
-        assert!(leading.wants_another(&work(3).unwrap(), None));
+        assert!(leading.needs_new_assignment(&work(5).unwrap(), None));
+        assert!(leading.needs_new_assignment(&work(3).unwrap(), None));
         // While the work is unknown, all members keep their partitions. Work that becomes known
         // counts as changed.
         let (mut leading, out) = lead(2, &[joins("a", 1, &[0, 1])], &None, None).unwrap();
         assert_eq!(given(&out), [(vec![0, 1], false)]);
-        assert!(leading.wants_another(&work(4).unwrap(), None));
-        assert!(!leading.wants_another(&work(2).unwrap(), None));
+        assert!(leading.needs_new_assignment(&work(4).unwrap(), None));
+        assert!(!leading.needs_new_assignment(&work(2).unwrap(), None));
         // A leader that did not compute the assignment knows only whether the work has changed.
-        let mut inherited = Leading::inherited(fingerprint(&work(4).unwrap()));
-        assert!(!inherited.wants_another(&work(4).unwrap(), None));
-        assert!(inherited.wants_another(&elsewhere, None));
+        let mut inherited = LeaderState::inherited(fingerprint(&work(4).unwrap()));
+        assert!(!inherited.needs_new_assignment(&work(4).unwrap(), None));
+        assert!(inherited.needs_new_assignment(&elsewhere, None));
     }
 
     #[test]

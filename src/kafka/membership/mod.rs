@@ -56,9 +56,9 @@ use truemirror_wire::schema::Request;
 
 use self::calls::{CallError, Calls, JoinData, MemberError};
 use self::contact::MOVING_INTERVAL;
-use self::holdings::{Continuity, Holdings, Mailbox};
+use self::holdings::{Continuity, Mailbox, OwnedPartitions};
 pub use self::holdings::{GroupHandle, Identity, Membership};
-use self::leading::{LeaderInputs, Leading, MemberAssignment};
+use self::leading::{LeaderInputs, LeaderState, MemberAssignment};
 pub use self::lease::{Lease, boot_time};
 use self::offering::Offering;
 pub use self::options::{GroupError, GroupOptions, StateTopicName, Wanted};
@@ -82,7 +82,7 @@ pub struct GroupMember {
     work: watch::Receiver<Wanted>,
     /// False when the sender of `work` is gone.
     work_may_change: bool,
-    holdings: Holdings,
+    holdings: OwnedPartitions,
     mailbox: Arc<Mailbox>,
     lease: Lease,
     /// The id that the coordinator gave this process; empty before the first response.
@@ -99,7 +99,7 @@ pub struct GroupMember {
     /// Until this time the next generation may begin at any moment.
     moving_until: Option<Instant>,
     /// `None` unless this member leads the group.
-    leading: Option<Leading>,
+    leading: Option<LeaderState>,
     offering: Offering,
     /// When the leader next checks whether the assignment still fits the work.
     work_check_due: Option<Instant>,
@@ -126,7 +126,7 @@ impl GroupMember {
         options: GroupOptions,
         work: watch::Receiver<Wanted>,
     ) -> (Self, GroupHandle) {
-        let (holdings, mailbox, membership) = Holdings::new();
+        let (holdings, mailbox, membership) = OwnedPartitions::new();
         mailbox.set_config_fingerprint(options.identity.config_fingerprint);
         let lease = Lease::new(options.session_timeout);
         let now = Instant::now();
@@ -294,7 +294,7 @@ impl GroupMember {
 
         let assignment = MemberAssignment::read(response.assignment, &self.options.state_topic)
             .map_err(CallError::from)?;
-        let inherited = || Leading::inherited(assignment.work_fingerprint);
+        let inherited = || LeaderState::inherited(assignment.work_fingerprint);
         self.leading = leads.then(|| computed.unwrap_or_else(inherited));
         self.count_unowned();
         self.work_check_spacing =
@@ -303,7 +303,7 @@ impl GroupMember {
 
         // The new membership is published before the lease opens, so that no decision uses the old
         // one.
-        self.put_in_force(generation, assignment);
+        self.apply_assignment(generation, assignment);
         self.lease.open(sent);
         Ok(())
     }
@@ -311,7 +311,7 @@ impl GroupMember {
     async fn compute_assignments(
         &mut self,
         joined: &JoinGroupResponse,
-    ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), CallError> {
+    ) -> Result<(LeaderState, Vec<SyncGroupRequestAssignment>), CallError> {
         self.wait_for_work().await;
 
         let work = self.work.borrow_and_update().clone();
@@ -341,7 +341,7 @@ impl GroupMember {
     }
 
     /// Applies an assignment, and publishes it.
-    fn put_in_force(&mut self, generation: i32, assignment: MemberAssignment) {
+    fn apply_assignment(&mut self, generation: i32, assignment: MemberAssignment) {
         let leads = self.leading.is_some();
         let own_identity = &self.options.identity;
         let known_as = assignment
@@ -509,7 +509,7 @@ impl GroupMember {
         let (Some(leading), Some(work)) = (&mut self.leading, work) else {
             return false;
         };
-        leading.wants_another(&work, self.mailbox.offer().as_deref())
+        leading.needs_new_assignment(&work, self.mailbox.offer().as_deref())
     }
 
     fn force_release(&mut self) {

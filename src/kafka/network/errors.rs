@@ -316,7 +316,7 @@ pub fn is_connection_refused(error: &ConnectError) -> bool {
 /// than a missing response.
 pub fn is_login_failure(error: &ConnectError) -> bool {
     match error.decisive() {
-        ConnectError::Login { source, .. } => !source.is_unanswered(),
+        ConnectError::Login { source, .. } => !source.is_no_response(),
         _ => false,
     }
 }
@@ -420,7 +420,7 @@ pub enum LoginError {
 
 impl LoginError {
     /// True if the broker itself has not responded.
-    pub(crate) const fn is_unanswered(&self) -> bool {
+    pub(crate) const fn is_no_response(&self) -> bool {
         matches!(self, Self::Request(_))
     }
 

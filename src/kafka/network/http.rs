@@ -35,7 +35,7 @@ pub enum HttpError {
         source: TlsError,
     },
     #[error("{endpoint} is not responding: {words}")]
-    Silent { endpoint: String, words: String },
+    Unresponsive { endpoint: String, words: String },
 }
 
 /// Makes a new connection for each request.
@@ -103,7 +103,7 @@ impl HttpClient {
         let response = timeout(self.timeout, self.exchange(&address, is_secure, request)).await;
         response.unwrap_or_else(|_| {
             let words = format!("nothing within {:?}", self.timeout);
-            Err(HttpError::Silent { endpoint, words })
+            Err(HttpError::Unresponsive { endpoint, words })
         })
     }
 
@@ -199,7 +199,7 @@ fn build_request(
 
 /// The error for an endpoint that gave no response.
 fn failed(endpoint: &str, error: &(dyn std::error::Error + 'static)) -> HttpError {
-    HttpError::Silent {
+    HttpError::Unresponsive {
         endpoint: endpoint.to_owned(),
         words: chain(error).to_string(),
     }

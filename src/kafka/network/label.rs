@@ -11,7 +11,7 @@ pub struct Label {
     /// The location of the password or token that we send to brokers.
     pub(crate) secret: Option<String>,
     /// The location of the trusted CAs.
-    pub(crate) authorities: Option<String>,
+    pub(crate) ca_file: Option<String>,
     /// The location of our certificate.
     pub(crate) certificate: Option<String>,
 }
@@ -19,20 +19,20 @@ pub struct Label {
 impl Label {
     pub(crate) fn new(name: Option<&str>, security: &Security) -> Self {
         let tls = security.tls.as_ref();
-        let authorities = tls.and_then(|tls| tls.ca_file.as_ref());
+        let ca_file = tls.and_then(|tls| tls.ca_file.as_ref());
         let identity = tls.and_then(|tls| tls.identity.as_ref());
 
         Self {
             name: name.map(str::to_owned),
-            secret: security.sasl.as_ref().and_then(secret_place),
-            authorities: authorities.map(ToString::to_string),
+            secret: security.sasl.as_ref().and_then(secret_location),
+            ca_file: ca_file.map(ToString::to_string),
             certificate: identity.map(|identity| identity.cert_file.to_string()),
         }
     }
 }
 
 /// `None` if another service issues the secret, in which case no local file can be wrong.
-fn secret_place(sasl: &Sasl) -> Option<String> {
+fn secret_location(sasl: &Sasl) -> Option<String> {
     match sasl {
         Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {
             Some(login.password.to_string())

@@ -64,7 +64,7 @@ pub(crate) enum PoolLane {
     /// broker throttles their connection, often for a minute.
     Mutations,
     /// Liveness probes while another connection is throttled.
-    Pulse,
+    Liveness,
     /// The offsets of share groups, for which a broker waits for other coordinators.
     ShareGroups,
     /// Requests about share groups that may take long.

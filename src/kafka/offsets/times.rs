@@ -43,7 +43,7 @@ pub enum LookUpCause {
 
 /// The offset and the timestamp of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timed {
+pub struct OffsetAndTimestamp {
     pub offset: i64,
     pub timestamp: i64,
 }
@@ -70,7 +70,7 @@ pub async fn look_up(
     partition: &TopicPartition,
     time: i64,
     timeout: Duration,
-) -> Result<Option<Timed>, LookUpError> {
+) -> Result<Option<OffsetAndTimestamp>, LookUpError> {
     let asking = async {
         let leader = Leader::of(cluster, partition, timeout).await?;
         // Negative times stand for the ends of the log.
@@ -144,7 +144,11 @@ impl<'p> Leader<'p> {
         })
     }
 
-    async fn ask(&self, timestamp: i64, isolation_level: i8) -> Result<Option<Timed>, LookUpCause> {
+    async fn ask(
+        &self,
+        timestamp: i64,
+        isolation_level: i8,
+    ) -> Result<Option<OffsetAndTimestamp>, LookUpCause> {
         let request = ListOffsetsRequest {
             replica_id: BrokerId(-1),
             isolation_level,
@@ -189,11 +193,13 @@ impl<'p> Leader<'p> {
     }
 }
 
-fn answer_in(topics: Vec<ListOffsetsTopicResponse>) -> Result<Option<Timed>, LookUpCause> {
+fn answer_in(
+    topics: Vec<ListOffsetsTopicResponse>,
+) -> Result<Option<OffsetAndTimestamp>, LookUpCause> {
     let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
     let listed = partitions.next().ok_or(LookUpCause::LeftOut)?;
     listed.error_code.ok().map_err(LookUpCause::Refused)?;
-    Ok((listed.offset >= 0).then_some(Timed {
+    Ok((listed.offset >= 0).then_some(OffsetAndTimestamp {
         offset: listed.offset,
         timestamp: listed.timestamp,
     }))

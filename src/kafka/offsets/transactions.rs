@@ -309,7 +309,7 @@ pub fn describe_wait(cluster: &Cluster, marker: &PendingMarker) -> String {
 /// A coordinator that is moving or loading may have transactions that it does not list, so its
 /// response is an error. Other codes are ignored, because a retry would not change them.
 fn ensure_coordinator(code: ErrorCode) -> Result<(), TransactionsError> {
-    if code.is_of_coordinator() {
+    if code.is_coordinator_error() {
         return Err(TransactionsError::CoordinatorNotReady(code));
     }
     Ok(())

@@ -79,7 +79,7 @@ pub enum CleanerError {
 }
 
 /// True if a broker has rejected a request with a non-retriable error.
-fn is_lasting(error: &AdminError) -> bool {
+fn is_permanent_error(error: &AdminError) -> bool {
     let lasts =
         |code| !is_retriable_admin_error(code) && code != ErrorCode::THROTTLING_QUOTA_EXCEEDED;
     error.code().is_some_and(lasts)
@@ -89,7 +89,7 @@ fn is_lasting(error: &AdminError) -> bool {
 /// means that a fill has already begun, in which case truemirror itself has set the policy
 /// `delete`.
 #[truemirror_host::boxed]
-pub async fn obstacle(
+pub async fn blocker(
     destination: &Cluster,
     topic: &Arc<str>,
     replicas: &[BrokerId],
@@ -108,8 +108,8 @@ pub async fn obstacle(
         )));
     }
 
-    if let Some(obstacle) = Box::pin(broker_obstacle(destination, replicas, timeout)).await? {
-        return Ok(Some(obstacle));
+    if let Some(blocker) = Box::pin(broker_blocker(destination, replicas, timeout)).await? {
+        return Ok(Some(blocker));
     }
 
     for stage in [FillStage::Filling, FillStage::Closing, FillStage::Cleaning] {
@@ -119,7 +119,7 @@ pub async fn obstacle(
             .collect();
         match validate_topic_configs(&connection, topic, &changes, timeout).await {
             Ok(()) => {}
-            Err(error) if is_lasting(&error) => {
+            Err(error) if is_permanent_error(&error) => {
                 return Ok(Some(format!(
                     "the destination rejects the topic configs that make its log cleaner remove \
                      fillers: {}",
@@ -134,7 +134,7 @@ pub async fn obstacle(
 
 /// Why the cleaner of one of these brokers might not remove fillers. A blocker on one broker takes
 /// precedence over an error on another.
-pub async fn broker_obstacle(
+pub async fn broker_blocker(
     destination: &Cluster,
     brokers: &[BrokerId],
     timeout: Duration,
@@ -179,7 +179,7 @@ async fn fault_at(
                 "may be off: truemirror is not authorized to read its settings; {remedy}"
             )))
         }
-        Err(error) if is_lasting(&error) => Ok(Some(format!(
+        Err(error) if is_permanent_error(&error) => Ok(Some(format!(
             "may be off: truemirror cannot read its settings: {}",
             chain(&error)
         ))),

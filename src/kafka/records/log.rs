@@ -40,14 +40,14 @@ impl Log {
     }
 
     /// Sets the time limit for each batch, including all retries.
-    pub fn with_patience(mut self, patience: Duration) -> Self {
+    pub fn with_retry_timeout(mut self, patience: Duration) -> Self {
         self.options.patience = patience;
         self
     }
 
     /// Sets both time limits.
     pub fn within(self, limit: Duration) -> Self {
-        self.with_timeout(limit).with_patience(limit)
+        self.with_timeout(limit).with_retry_timeout(limit)
     }
 
     /// Sends no request yet.

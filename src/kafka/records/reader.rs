@@ -37,7 +37,7 @@ const LONG_POLL: Duration = Duration::from_millis(500);
 
 /// The number of consecutive responses without progress after which the reader gives up. Such
 /// responses are corrupt, truncated or about other offsets.
-const FRUITLESS_RESPONSES: u32 = 4;
+const MAX_RESPONSES_WITHOUT_PROGRESS: u32 = 4;
 
 /// The size of the first response of a [sparing](VisibleReader::sparing) reader, in bytes.
 const SPARING_BYTES: i32 = 16 * 1024;
@@ -135,7 +135,7 @@ pub struct VisibleReader {
     /// size in the options.
     usual_bytes: i32,
     /// The number of consecutive responses without progress.
-    fruitless_responses: u32,
+    responses_without_progress: u32,
     /// The broker to read from; `None` for the leader.
     replica: Option<BrokerId>,
 }
@@ -159,7 +159,7 @@ impl VisibleReader {
             fetched: None,
             fetch_bytes: options.fetch_bytes,
             usual_bytes: options.fetch_bytes,
-            fruitless_responses: 0,
+            responses_without_progress: 0,
             replica: None,
         }
     }
@@ -233,10 +233,10 @@ impl VisibleReader {
     /// A wrong checksum may be corruption in transit, so the batch is requested again a few times.
     fn drop_invalid_response(&mut self, source: BatchError) -> Result<(), ReadError> {
         self.fetched = None;
-        self.fruitless_responses = self.fruitless_responses.saturating_add(1);
+        self.responses_without_progress = self.responses_without_progress.saturating_add(1);
 
         let is_damaged = matches!(source.fault, BatchErrorKind::Crc { .. });
-        if !is_damaged || self.fruitless_responses >= FRUITLESS_RESPONSES {
+        if !is_damaged || self.responses_without_progress >= MAX_RESPONSES_WITHOUT_PROGRESS {
             return Err(ReadError::Batch {
                 partition: self.partition.clone(),
                 source,
@@ -259,8 +259,8 @@ impl VisibleReader {
             return Ok(());
         }
 
-        self.fruitless_responses = self.fruitless_responses.saturating_add(1);
-        if self.fruitless_responses >= FRUITLESS_RESPONSES {
+        self.responses_without_progress = self.responses_without_progress.saturating_add(1);
+        if self.responses_without_progress >= MAX_RESPONSES_WITHOUT_PROGRESS {
             return Err(ReadError::NoProgress {
                 partition: self.partition.clone(),
                 position: self.position,
@@ -314,7 +314,7 @@ impl VisibleReader {
 
         self.position = header.end_offset().min(self.end);
         self.fetch_bytes = self.usual_bytes;
-        self.fruitless_responses = 0;
+        self.responses_without_progress = 0;
         if header.base_offset >= self.end {
             return Ok(None);
         }
@@ -340,11 +340,11 @@ impl VisibleReader {
         let mut wait = Duration::ZERO;
         // A batch after the range proves that the rest of the range is a hole. If that batch
         // belongs to an open transaction, only a request without read_committed returns it.
-        let mut reads_behind = false;
+        let mut reads_past_range = false;
 
         loop {
             let sent_at = Instant::now();
-            let read_committed = self.options.read_committed && !reads_behind;
+            let read_committed = self.options.read_committed && !reads_past_range;
             let data = match self.send(wait, deadline, read_committed).await {
                 Ok(data) => data,
                 Err(AttemptError::Fatal(error)) => return Err(error),
@@ -362,8 +362,8 @@ impl VisibleReader {
             };
             let has_open_transaction = data.high_watermark > data.last_stable_offset;
             let records = data.records.unwrap_or_default();
-            if reads_behind {
-                if self.begins_behind_range(records) {
+            if reads_past_range {
+                if self.begins_after_range(records) {
                     return Ok(None);
                 }
             } else if !records.is_empty() {
@@ -372,7 +372,7 @@ impl VisibleReader {
             }
 
             let is_readable = watermark >= self.end;
-            reads_behind = read_committed && has_open_transaction && is_readable;
+            reads_past_range = read_committed && has_open_transaction && is_readable;
             let time_left = deadline.saturating_duration_since(Instant::now());
             if time_left.is_zero() {
                 return Err(self.no_batch_in_time(watermark));
@@ -388,7 +388,7 @@ impl VisibleReader {
     }
 
     /// True if the first of these batches proves that the rest of the range is a hole.
-    fn begins_behind_range(&self, records: Bytes) -> bool {
+    fn begins_after_range(&self, records: Bytes) -> bool {
         let first = Batches::new(records, self.options.max_batch_bytes).next();
         matches!(first, Some(Ok(batch)) if batch.header.base_offset >= self.end)
     }

@@ -48,7 +48,7 @@ const TRANSACTION: i8 = 1;
 const TRANSACTION_TIMEOUTS_MS: [u16; 6] = [30_000, 20_000, 10_000, 5_000, 2_000, 1_000];
 
 /// The time limit of a request with all its retries.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a step of a transaction has failed.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ pub enum ProducerError {
     TimeoutTooLow,
     #[error("{api} was rejected: {code}")]
     Refused { api: &'static str, code: ErrorCode },
-    #[error("{api} has failed for {PATIENCE:?}: {cause}")]
+    #[error("{api} has failed for {RETRY_TIMEOUT:?}: {cause}")]
     Unavailable { api: &'static str, cause: String },
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -368,7 +368,7 @@ async fn retry<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
     api: &'static str,
     attempt: impl Fn() -> F + Send,
 ) -> Result<T, ProducerError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     let mut failures = 0_u32;
     loop {
         let cause = match attempt().await {

@@ -90,7 +90,7 @@ impl NameFilter {
         // own.
         self.include.matches(name)
             && !self.exclude.matches(name)
-            && !plain::TopicFilter::from(self.clone()).closes_ring(name)
+            && !plain::TopicFilter::from(self.clone()).closes_cycle(name)
     }
 }
 

@@ -50,7 +50,8 @@ pub(crate) fn failed(
         AppendFailure::ForeignWriter { expected, .. } => {
             let topic_id = partition.destination_topic_id();
             let offset = *expected;
-            let log = Log::new(&cx.parts.destination, &name, topic_id).with_patience(READ_TIMEOUT);
+            let log =
+                Log::new(&cx.parts.destination, &name, topic_id).with_retry_timeout(READ_TIMEOUT);
             return effects.send_for(tag, async move {
                 let producer_id = log.writer_at(offset).await.ok().flatten();
                 PartitionResponse::ForeignWriter {

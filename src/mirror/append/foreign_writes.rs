@@ -28,7 +28,7 @@ pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &
 
     let (tag, name) = partition.target();
     let topic_id = partition.destination_topic_id();
-    let log = Log::new(&cx.parts.destination, &name, topic_id).with_patience(READ_TIMEOUT);
+    let log = Log::new(&cx.parts.destination, &name, topic_id).with_retry_timeout(READ_TIMEOUT);
     effects.send(async move {
         let writer = log.writer_at(offset).await.ok().flatten();
         let producer_id = writer.filter(|id| !is_of_truemirror(*id));

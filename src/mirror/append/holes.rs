@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::warn;
-use truemirror_domain::fill::{CONTROL_STEP, spoils_times};
+use truemirror_domain::fill::{CONTROL_STEP, breaks_timestamp_lookups};
 use truemirror_domain::partition::Cause;
 use truemirror_wire::empties::Empties;
 use truemirror_wire::fillers::FILLER_TIME;
@@ -53,8 +53,8 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     });
 
     if partition.machine().is_filling() {
-        let spoils = |stretch| spoils_times(stretch, partition.means(cx));
-        if is_gap && hole.begun.is_none() && partition.stretch().is_some_and(spoils) {
+        let spoils = |fill_range| breaks_timestamp_lookups(fill_range, partition.means(cx));
+        if is_gap && hole.begun.is_none() && partition.fill_range().is_some_and(spoils) {
             let name = partition.name();
             warn!(
                 mirror = %cx.name,

@@ -16,7 +16,7 @@ use truemirror_wire::batch::RawBatch;
 use truemirror_wire::join::join;
 
 use super::lane::ProduceLane;
-use crate::admission::{Admission, admit};
+use crate::admission::{JobAdmission, admit};
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::{LaneKey, PartitionKey};
 use crate::memory::{Memory, Reservation};
@@ -105,7 +105,7 @@ fn copy(partition: &mut Partition, memory: &mut Memory, broker: BrokerId, reques
 }
 
 #[derive(Debug)]
-enum Stage {
+enum JoinStage {
     /// The partition waits for a worker.
     Waiting {
         lane: LaneKey,
@@ -135,7 +135,7 @@ struct NextJob {
 /// The partitions whose compressed batches are joined. Each has one job at a time.
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
-    stages: FxHashMap<PartitionKey, Stage>,
+    stages: FxHashMap<PartitionKey, JoinStage>,
     /// The waiting partitions of each lane, with their ranks. No set is empty. An entry is stale if
     /// it does not match the partition's stage.
     waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
@@ -166,16 +166,16 @@ impl Joiner {
         };
 
         match self.stages.get(&key) {
-            Some(Stage::Running { .. }) => return None,
-            Some(Stage::Waiting {
+            Some(JoinStage::Running { .. }) => return None,
+            Some(JoinStage::Waiting {
                 lane: waiting_lane,
                 rank: waiting_rank,
                 ..
             }) if (*waiting_lane, *waiting_rank) == (lane.key(), rank) => return None,
-            Some(Stage::Waiting { .. } | Stage::Done) | None => {}
+            Some(JoinStage::Waiting { .. } | JoinStage::Done) | None => {}
         }
 
-        let is_done = matches!(self.stages.remove(&key), Some(Stage::Done));
+        let is_done = matches!(self.stages.remove(&key), Some(JoinStage::Done));
         if first.batch.header.codec() == Ok(Codec::None) {
             copy(partition, memory, lane.key().broker, request_bytes);
             return partition.queue().next_span();
@@ -194,7 +194,7 @@ impl Joiner {
             brokers: self.brokers,
             workers: workers::count(),
             jobs: self.running.saturating_add(waiting),
-            batch_cost: cost.map(Cost::of_batch).unwrap_or_default(),
+            batch_cost: cost.map(Cost::per_batch).unwrap_or_default(),
         };
         if !joins(&facts) {
             return Some(first.span);
@@ -204,7 +204,7 @@ impl Joiner {
         self.waiting.entry(lane).or_default().insert((rank, key));
         self.stages.insert(
             key,
-            Stage::Waiting {
+            JoinStage::Waiting {
                 lane,
                 rank,
                 request_bytes,
@@ -227,7 +227,7 @@ impl Joiner {
             self.waiting.entry(lane).or_default().remove(&(rank, key));
             self.waiting.retain(|_, waiting| !waiting.is_empty());
             let request_bytes = match self.stages.get(&key) {
-                Some(Stage::Waiting {
+                Some(JoinStage::Waiting {
                     lane: waiting_lane,
                     rank: waiting_rank,
                     request_bytes,
@@ -248,7 +248,7 @@ impl Joiner {
             } else {
                 released.push(key);
             }
-            self.stages.insert(key, stage.unwrap_or(Stage::Done));
+            self.stages.insert(key, stage.unwrap_or(JoinStage::Done));
         }
         released
     }
@@ -268,7 +268,7 @@ impl Joiner {
             let frees_memory = self.running > 0 || state.in_flight() > 0;
             let has_room = self.plain_bytes(memory, lane.broker).is_some();
             let admission = admit(self.running, rank == AT_ONCE || !frees_memory, has_room);
-            (is_next && admission == Admission::Granted).then_some(NextJob { rank, key, lane })
+            (is_next && admission == JobAdmission::Granted).then_some(NextJob { rank, key, lane })
         });
         firsts.min()
     }
@@ -295,7 +295,7 @@ impl Joiner {
         request_bytes: usize,
         memory: &mut Memory,
         effects: &mut Effects,
-    ) -> Option<Stage> {
+    ) -> Option<JoinStage> {
         let limit_bytes = self
             .plain_bytes(memory, broker)?
             .min(partition.machine().config().max_batch_bytes);
@@ -327,7 +327,7 @@ impl Joiner {
                 cpu_time,
             }))
         });
-        Some(Stage::Running {
+        Some(JoinStage::Running {
             broker,
             batches,
             origin: Arc::clone(&first.reservation),
@@ -350,7 +350,7 @@ impl Joiner {
         } = joined;
         self.running = self.running.saturating_sub(1);
         let stage = self.stages.remove(&key);
-        let Some(Stage::Running {
+        let Some(JoinStage::Running {
             broker,
             batches,
             origin,
@@ -384,7 +384,7 @@ impl Joiner {
             }
         }
 
-        self.stages.insert(key, Stage::Done);
+        self.stages.insert(key, JoinStage::Done);
         effects.schedule(key, PartitionAction::Append);
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct ProduceLane {
     /// Like `listed`, for partitions with a backlog. They come last, and only as fast as `back_off`
     /// allows. The oldest Fetch response is appended first, because its memory is freed only after
     /// its last batch.
-    behind: BTreeSet<(u64, PartitionKey)>,
+    backlogs: BTreeSet<(u64, PartitionKey)>,
     back_off: LaneBackOff,
 }
 
@@ -51,7 +51,7 @@ impl ProduceLane {
             in_flight: 0,
             replicating: 0,
             listed: VecDeque::new(),
-            behind: BTreeSet::new(),
+            backlogs: BTreeSet::new(),
             back_off: LaneBackOff::default(),
         }
     }
@@ -83,11 +83,11 @@ impl ProduceLane {
 
     /// The number of the oldest response whose partition is listed with a backlog.
     pub(super) fn oldest_backlog(&self) -> Option<u64> {
-        self.behind.first().map(|(serial, _)| *serial)
+        self.backlogs.first().map(|(serial, _)| *serial)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.listed.is_empty() && self.behind.is_empty()
+        self.listed.is_empty() && self.backlogs.is_empty()
     }
 
     pub(super) fn list(&mut self, partition: &Partition) {
@@ -98,7 +98,7 @@ impl ProduceLane {
             Some(Entry::Batch(first))
                 if (is_behind || first.reservation.is_backlog()) && partition.is_copied() =>
             {
-                self.behind
+                self.backlogs
                     .insert((first.reservation.serial(), partition.key()));
             }
             _ => self.listed.push_back(partition.key()),
@@ -109,7 +109,7 @@ impl ProduceLane {
     pub(super) fn pop(&mut self) -> Option<PartitionKey> {
         self.listed
             .pop_front()
-            .or_else(|| Some(self.behind.pop_first()?.1))
+            .or_else(|| Some(self.backlogs.pop_first()?.1))
     }
 
     /// Whether another request may be sent. While a request waits for the followers, the broker

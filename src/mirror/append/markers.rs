@@ -23,7 +23,7 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{MarkerLane, Tag};
-use crate::ownership::Permit;
+use crate::ownership::WritePermit;
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 use crate::timed_cluster::TimedCluster;
@@ -39,7 +39,7 @@ const FEW: i64 = 50;
 #[derive(Clone, Debug)]
 pub(super) struct Fillers {
     pub(super) tag: Tag,
-    permit: Permit,
+    permit: WritePermit,
     pub(super) partition: TopicPartition,
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
@@ -298,7 +298,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::ownership::{Ownership, Permits};
+    use crate::ownership::{Ownership, WritePermits};
 
     fn owner_of(index: i32) -> Ownership {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(3600));
@@ -308,7 +308,7 @@ mod tests {
     }
 
     fn fillers(index: i32, count: i64) -> Fillers {
-        static PERMITS: LazyLock<Permits> = LazyLock::new(Permits::default);
+        static PERMITS: LazyLock<WritePermits> = LazyLock::new(WritePermits::default);
         Fillers {
             permit: PERMITS.issue(&owner_of(index)),
             tag: Tag {
@@ -406,7 +406,7 @@ mod tests {
     #[test]
     fn a_request_omits_fillers_whose_permit_was_revoked() {
         let outdated = Fillers {
-            permit: Permits::default().issue(&owner_of(0)),
+            permit: WritePermits::default().issue(&owner_of(0)),
             ..fillers(0, 3)
         };
         assert_eq!(request(&[outdated, fillers(1, 2)]).markers.len(), 2);

@@ -35,7 +35,7 @@ use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
 pub(super) use self::overlap::OverlappedMarkers;
-use self::produce::{Draft, Jobs, REQUEST_BYTES};
+use self::produce::{Jobs, PendingRequests, REQUEST_BYTES};
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
 use super::bulk;
 use super::context::Context;
@@ -179,7 +179,7 @@ impl Appenders {
             }
 
             let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
-            let Draft {
+            let PendingRequests {
                 normal,
                 replicated,
                 holes,
@@ -254,7 +254,7 @@ impl Appenders {
             if let Some(partition) = partitions.get_mut(sent.key)
                 && partition.position_id() == sent.position_id
             {
-                take_outcome(partition, &sent, outcome, cx, effects);
+                handle_outcome(partition, &sent, outcome, cx, effects);
             }
         }
     }
@@ -290,12 +290,12 @@ impl Appenders {
     }
 
     pub(super) fn others_read(&mut self, response: OthersResponse, cx: &Context) {
-        other_producers::take_response(&mut self.others, response, cx);
+        other_producers::handle_response(&mut self.others, response, cx);
     }
 }
 
 /// Counts the outcome of one batch, and passes it to the partition's append machine.
-fn take_outcome(
+fn handle_outcome(
     partition: &mut Partition,
     sent: &SentBatch,
     outcome: BatchOutcome,

@@ -30,8 +30,8 @@ pub(super) fn search(
     }
 
     let now = cx.started_at.elapsed();
-    if others.begin_right_check(now) {
-        check_right(cx, effects);
+    if others.begin_permission_check(now) {
+        check_describe_permission(cx, effects);
     }
     for (leader, partitions) in &cx.topics.others {
         if others.looks(*leader).begin(now) {
@@ -42,14 +42,14 @@ pub(super) fn search(
     others.at(broker, cx.topics.others.keys().copied())
 }
 
-fn check_right(cx: &Context, effects: &mut Effects) {
+fn check_describe_permission(cx: &Context, effects: &mut Effects) {
     let TimedCluster { cluster, timeout } = cx.destination();
     let sees_all_topics = async move {
         // No topic can have this name, so only a wildcard ACL covers it.
         let all_topics: [Arc<str>; 1] = ["*".into()];
         let connection = cluster.any(Lane::Control).await.ok()?;
-        let rights = allowed(&connection, &all_topics, timeout).await.ok()?;
-        Some(rights.values().any(|bits| !lacks(*bits, DESCRIBE)))
+        let permissions = allowed(&connection, &all_topics, timeout).await.ok()?;
+        Some(permissions.values().any(|bits| !lacks(*bits, DESCRIBE)))
     };
     effects.send(
         async move { Response::Others(OthersResponse::SeesAllTopics(sees_all_topics.await)) },
@@ -72,11 +72,11 @@ fn read_ends(leader: BrokerId, partitions: &[TopicPartition], cx: &Context, effe
     });
 }
 
-pub(super) fn take_response(others: &mut OtherProducers, response: OthersResponse, cx: &Context) {
+pub(super) fn handle_response(others: &mut OtherProducers, response: OthersResponse, cx: &Context) {
     let now = cx.started_at.elapsed();
     match response {
         OthersResponse::SeesAllTopics(result) => {
-            if others.right_checked(result, now) {
+            if others.permission_checked(result, now) {
                 info!(
                     mirror = %cx.name,
                     "the destination may have other producers on topics that truemirror cannot \

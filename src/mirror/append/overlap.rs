@@ -24,7 +24,7 @@ use super::markers::{self, Fillers};
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::partition::{Partition, Partitions};
-use crate::response::{AnsweredFillers, DecidedFillers, Response};
+use crate::response::{DecidedFillers, FillersResponse, Response};
 use crate::timed_cluster::TimedCluster;
 
 /// The maximum number of pending requests per broker.
@@ -140,7 +140,7 @@ impl OverlappedMarkers {
     ) {
         let queue = self.brokers.entry(decided.broker).or_default();
         queue.has_undecided_request = false;
-        effects.send(decided.response.map(Response::FillersAnswered));
+        effects.send(decided.response.map(Response::FillersResponded));
 
         for (tag, outcome) in decided.outcomes {
             if outcome == OverlappedFill::Unknown
@@ -154,7 +154,7 @@ impl OverlappedMarkers {
         }
     }
 
-    pub(crate) fn answered(&mut self, answered: AnsweredFillers, partitions: &mut Partitions) {
+    pub(crate) fn answered(&mut self, answered: FillersResponse, partitions: &mut Partitions) {
         let queue = self.brokers.entry(answered.broker).or_default();
         queue.busy_connections.remove(&answered.connection);
 
@@ -210,7 +210,7 @@ async fn write(
             Some(Err(_)) | None => vec![FillResponse::Lost; sent.len()],
         };
         let holes = sent.into_iter().zip(responses);
-        AnsweredFillers {
+        FillersResponse {
             broker,
             connection: number,
             holes: holes

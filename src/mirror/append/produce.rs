@@ -40,7 +40,7 @@ const FILL_OFFSETS: i64 = 200_000;
 
 /// The next requests of a lane, while they are put together.
 #[derive(Debug, Default)]
-pub(super) struct Draft {
+pub(super) struct PendingRequests {
     /// With acks=1.
     pub(super) normal: Request,
     /// With acks=all.
@@ -65,12 +65,12 @@ pub(super) fn draft(
     memory: &mut Memory,
     cx: &Context,
     effects: &mut Effects,
-) -> Draft {
+) -> PendingRequests {
     let Jobs { joiner, encoder } = jobs;
     let broker = lane.key().broker;
     let now_ms = (cx.parts.wall_clock_ms)();
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
-    let append_right = cx.ownership.append_right();
+    let append_permission = cx.ownership.append_permission();
     // A broker validates every record, so the time that fillers take depends on their number, not
     // their size.
     let is_for_fills = lane.key() == LaneKey::for_fills(broker);
@@ -80,7 +80,7 @@ pub(super) fn draft(
         span.is_some_and(|span| partition.machine().admits(&span, now_ms))
     };
 
-    let mut draft = Draft::default();
+    let mut draft = PendingRequests::default();
     let mut relisted = Vec::new();
     let mut drafted_offsets = 0_i64;
     loop {
@@ -129,7 +129,7 @@ pub(super) fn draft(
         if !has_admitted_batch(partition) {
             continue;
         }
-        if !partition.may_send(append_right, now_ms) {
+        if !partition.may_send(append_permission, now_ms) {
             relisted.push(key);
             continue;
         }

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::partition::{BEHIND_HORIZON, BulkRequestError, Checked};
+use truemirror_domain::partition::{BulkRequestError, Checked, PAST_HORIZON};
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::offsets::times::{LookUpError, look_up};
-use truemirror_kafka::records::cleaner::{compaction_lag, horizon, obstacle};
+use truemirror_kafka::records::cleaner::{blocker, compaction_lag, horizon};
 use truemirror_wire::fillers::FILLER_TIME;
 
 use crate::context::Context;
@@ -40,14 +40,14 @@ pub(super) struct Candidate {
 /// Returns a blocker that is known without any request: the configuration excludes a topic config
 /// that the fill needs, or a replica is on one of the `stuck` brokers, whose cleaners have failed
 /// to remove earlier fillers.
-pub(super) fn known_obstacle(
+pub(super) fn known_blocker(
     replicas: &[BrokerId],
     stuck: &BTreeSet<BrokerId>,
     cx: &Context,
 ) -> Option<String> {
     let excluded = &cx.parts.config.topics.config_exclude;
-    if let Some(obstacle) = excluded_key(|key| excluded.matches(key)) {
-        return Some(obstacle);
+    if let Some(blocker) = excluded_key(|key| excluded.matches(key)) {
+        return Some(blocker);
     }
     let broker = replicas.iter().find(|broker| stuck.contains(*broker))?;
     Some(format!(
@@ -76,7 +76,7 @@ pub(super) fn check(
     let now_ms = (cx.parts.wall_clock_ms)();
 
     async move {
-        let of_topic = &Box::pin(obstacle(
+        let of_topic = &Box::pin(blocker(
             &destination,
             &topic,
             &replicas,
@@ -95,7 +95,7 @@ pub(super) fn check(
         };
         let checks = stream::iter(candidates).map(|candidate| async move {
             let result = match (of_topic.clone(), lag_ms.clone()) {
-                (Ok(Some(obstacle)), _) => Ok(Checked::Obstacle(obstacle)),
+                (Ok(Some(blocker)), _) => Ok(Checked::Blocker(blocker)),
                 (Err(error), _) | (_, Err(error)) => Err(error),
                 (Ok(None), Ok(lag_ms)) => {
                     let check = check_times(clusters, &candidate.name, now_ms, lag_ms, timeout);
@@ -117,7 +117,7 @@ async fn check_times(
 ) -> Result<Checked, LookUpError> {
     let horizon = horizon(clusters.source, name, now_ms, lag_ms, timeout).await?;
     if horizon < FILLER_TIME {
-        return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));
+        return Ok(Checked::Blocker(PAST_HORIZON.to_owned()));
     }
 
     // Records that are already on the destination can share a segment with the fillers, so none of
@@ -130,7 +130,7 @@ async fn check_times(
     )
     .await?;
     if later_record.is_some() {
-        return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));
+        return Ok(Checked::Blocker(PAST_HORIZON.to_owned()));
     }
     Ok(Checked::Horizon(horizon))
 }

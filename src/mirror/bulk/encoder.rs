@@ -13,7 +13,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::workers::{self, Pool};
 use truemirror_wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
 
-use crate::admission::{Admission, admit};
+use crate::admission::{JobAdmission, admit};
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::PartitionKey;
 use crate::memory::{Memory, Reservation};
@@ -100,7 +100,7 @@ impl Encoder {
             .filter(|job| job.broker == broker)
             .count();
         let has_room = memory.has_room_for_poll(broker, WORK_BYTES);
-        if admit(others, others == 0, has_room) != Admission::Granted {
+        if admit(others, others == 0, has_room) != JobAdmission::Granted {
             return Encoding::Waiting;
         }
 

@@ -26,7 +26,7 @@ use truemirror_kafka::records::cleaner::{Scan, first_filler, lag_if_stage_in_for
 use truemirror_wire::reason_text;
 
 pub(super) use self::batches::{FrontAction, prepare_front, refused};
-use self::check::{Candidate, check, known_obstacle};
+use self::check::{Candidate, check, known_blocker};
 pub(super) use self::encoder::Encoder;
 use super::context::Context;
 use super::effects::{Effects, PartitionAction};
@@ -42,7 +42,7 @@ const MAX_SCANS: usize = 2;
 /// The requests of the bulk fills that are not sent yet. The partitions of a topic share their
 /// checks and observations.
 #[derive(Debug, Default)]
-pub(super) struct Bulks {
+pub(super) struct BulkFills {
     checks: BTreeMap<Arc<str>, Vec<Candidate>>,
     /// By topic and number of the stage.
     observations: BTreeMap<(Arc<str>, i8), Observation>,
@@ -69,7 +69,7 @@ struct QueuedScan {
     range: Range<i64>,
 }
 
-impl Bulks {
+impl BulkFills {
     /// Takes the next step of the partition's bulk fill, if it has one.
     pub(super) fn advance(
         &mut self,
@@ -81,10 +81,10 @@ impl Bulks {
             return;
         }
 
-        let had_obstacle = partition.bulk().obstacle().is_some();
+        let had_blocker = partition.bulk().blocker().is_some();
         let task = partition.advance_bulk(cx, effects);
-        if !had_obstacle && partition.bulk().obstacle().is_some() {
-            warn_of_obstacle(partition, cx);
+        if !had_blocker && partition.bulk().blocker().is_some() {
+            warn_of_blocker(partition, cx);
         }
 
         let (tag, name) = partition.target();
@@ -135,8 +135,8 @@ impl Bulks {
             Some(metadata) if !has_begun => metadata.replicas.clone(),
             _ => Vec::new(),
         };
-        if let Some(obstacle) = known_obstacle(&replicas, &self.stuck_brokers, cx) {
-            return take_check(partition, Ok(Checked::Obstacle(obstacle)), cx, effects);
+        if let Some(blocker) = known_blocker(&replicas, &self.stuck_brokers, cx) {
+            return handle_check(partition, Ok(Checked::Blocker(blocker)), cx, effects);
         }
 
         let candidates = self.checks.entry(Arc::clone(&name.topic)).or_default();
@@ -232,7 +232,7 @@ impl Bulks {
             BulkResponse::Checked(results) => {
                 for (tag, result) in results {
                     if let Some(partition) = partitions.current(tag) {
-                        take_check(partition, result, cx, effects);
+                        handle_check(partition, result, cx, effects);
                     }
                 }
             }
@@ -260,14 +260,14 @@ impl Bulks {
             } => {
                 self.running_scans = self.running_scans.saturating_sub(1);
                 if let Some(partition) = partitions.current(tag) {
-                    self.take_scan(partition, broker, clean_end, cx);
+                    self.handle_scan(partition, broker, clean_end, cx);
                     effects.schedule(tag.key, PartitionAction::Append);
                 }
             }
         }
     }
 
-    fn take_scan(
+    fn handle_scan(
         &mut self,
         partition: &mut Partition,
         broker: BrokerId,
@@ -298,9 +298,9 @@ impl Bulks {
     }
 }
 
-fn warn_of_obstacle(partition: &Partition, cx: &Context) {
+fn warn_of_blocker(partition: &Partition, cx: &Context) {
     let name = partition.name();
-    let reason = partition.bulk().obstacle();
+    let reason = partition.bulk().blocker();
     warn!(
         mirror = %cx.name,
         topic = %name.topic,
@@ -346,14 +346,14 @@ fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     }
 }
 
-fn take_check(
+fn handle_check(
     partition: &mut Partition,
     result: Result<Checked, BulkRequestError>,
     cx: &Context,
     effects: &mut Effects,
 ) {
     if partition.bulk_mut().checked(result, Instant::now()) {
-        warn_of_obstacle(partition, cx);
+        warn_of_blocker(partition, cx);
     }
     effects.schedule(partition.key(), PartitionAction::Append);
 }

@@ -22,7 +22,7 @@ use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PARTITIONS_AT_ONCE, PartitionHistory};
 use truemirror_wire::reason_text;
 
-use super::markers::{self, Coordinators, follows_clients};
+use super::markers::{self, MarkerLookups, follows_clients};
 use super::tails::Tails;
 use crate::context::Context;
 use crate::effects::Effects;
@@ -46,7 +46,7 @@ const NOT_LISTED: &str = "waiting for both clusters to list the topic";
 #[derive(Debug, Default)]
 pub(crate) struct Aligner {
     pairs: BTreeMap<FetcherKey, Comparisons>,
-    coordinators: Coordinators,
+    coordinators: MarkerLookups,
     tails: Tails,
 }
 
@@ -188,7 +188,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
 fn send_together(
     pair: FetcherKey,
     requests: Vec<(Tag, Request)>,
-    coordinators: &mut Coordinators,
+    coordinators: &mut MarkerLookups,
     cx: &Context,
     effects: &mut Effects,
 ) {
@@ -306,7 +306,7 @@ fn evaluate(
         Alignment::Equal(aligned) => {
             let unread = aligned.has_no_visible_record;
             partition.on(Event::Compared { unread }, cx, effects);
-            partition.take_alignment(aligned, cx);
+            partition.apply_alignment(aligned, cx);
             return Comparison::Equal;
         }
         Alignment::Differs(failure) => {

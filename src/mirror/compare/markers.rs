@@ -22,17 +22,17 @@ use truemirror_verify::bounds::{Bounds, TIMEOUT};
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
 /// The markers that the destination's coordinators will write, or why they are unknown.
-pub(super) type Markers = Result<Arc<[PendingMarker]>, TransactionsError>;
+pub(super) type PendingMarkers = Result<Arc<[PendingMarker]>, TransactionsError>;
 
-type Lookup = Shared<BoxFuture<'static, Markers>>;
+type Lookup = Shared<BoxFuture<'static, PendingMarkers>>;
 
 /// The latest request to the destination's transaction coordinators.
 #[derive(Debug, Default)]
-pub(super) struct Coordinators {
+pub(super) struct MarkerLookups {
     latest: Option<(Instant, Lookup)>,
 }
 
-impl Coordinators {
+impl MarkerLookups {
     /// The lookup that comparisons starting now should use.
     pub(super) fn ask(&mut self, destination: &Cluster) -> Lookup {
         if let Some((asked_at, lookup)) = &self.latest
@@ -60,7 +60,7 @@ pub(super) fn follows_clients(request: &Request) -> bool {
 pub(super) fn cause_to_wait(
     destination: &Cluster,
     request: &Request,
-    markers: &Markers,
+    markers: &PendingMarkers,
     bounds: &Bounds,
 ) -> Option<String> {
     let markers = match markers {

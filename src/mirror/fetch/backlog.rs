@@ -11,7 +11,7 @@ use truemirror_domain::throughput::fetch_sizes::Distance;
 use truemirror_kafka::records::fetcher::FetchOutcome;
 
 use super::entry_bytes;
-use super::request::{Link, Request, may_fetch};
+use super::request::{FetchConnection, Request, may_fetch};
 use crate::context::Context;
 use crate::keys::{FetcherKey, PartitionKey};
 use crate::memory::Memory;
@@ -31,7 +31,7 @@ pub(super) struct Backlog {
     /// Each member waits, or is in a request.
     members: BTreeSet<PartitionKey>,
     waiting: VecDeque<PartitionKey>,
-    idle: Vec<Link>,
+    idle: Vec<FetchConnection>,
     in_flight: usize,
     distance: Distance,
     /// The overhead of the last response with batches. Without it, tiny batches would take the
@@ -65,12 +65,12 @@ impl Backlog {
         (self.distance).limiting_round_trip(self.len(), self.memory_bytes, self.in_flight)
     }
 
-    pub(super) fn take_idle(&mut self) -> Option<Link> {
+    pub(super) fn take_idle(&mut self) -> Option<FetchConnection> {
         self.idle.pop()
     }
 
     /// Takes back the connection of a request that has ended.
-    pub(super) fn release(&mut self, link: Link) {
+    pub(super) fn release(&mut self, link: FetchConnection) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.idle.push(link);
     }

@@ -98,7 +98,7 @@ pub(super) fn enqueue(
 }
 
 /// Handles corrupt data in a response: the partition is fetched again, or blocked at this offset.
-pub(super) fn take_damage(
+pub(super) fn handle_corrupt_batch(
     partition: &mut Partition,
     error: &BatchError,
     cx: &Context,

@@ -28,7 +28,7 @@ use self::backlog::Backlog;
 use self::recoder::Recoder;
 use self::records::FetchOrigin;
 pub(super) use self::records::{hole_read, source_log_read};
-use self::request::{Link, Request, may_fetch};
+use self::request::{FetchConnection, Request, may_fetch};
 use super::context::Context;
 use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::{FetcherKey, PartitionKey};
@@ -67,7 +67,7 @@ pub(super) struct Fetchers {
 
 /// The response to a Fetch, before its batches are queued.
 #[derive(Debug)]
-pub(super) struct Records {
+pub(super) struct FetchedRecords {
     key: FetcherKey,
     is_poll: bool,
     requested: Vec<Requested>,
@@ -277,7 +277,7 @@ impl Fetchers {
 
             let members = backlog.len();
             while let Some(request) = backlog.next_request(*key, bytes, partitions, memory, cx) {
-                let link = backlog.take_idle().unwrap_or_else(|| Link {
+                let link = backlog.take_idle().unwrap_or_else(|| FetchConnection {
                     lane: next_lane(&mut self.last_lane),
                     fetcher: Fetcher::without_session(),
                 });
@@ -295,7 +295,7 @@ impl Fetchers {
         partitions: &Partitions,
         memory: &Memory,
         cx: &Context,
-    ) -> Option<(Request, Link)> {
+    ) -> Option<(Request, FetchConnection)> {
         let config = cx.parts.config.fetch;
         let rivals = self
             .by_key
@@ -334,7 +334,7 @@ impl Fetchers {
         if request.members.is_empty() {
             return None;
         }
-        let link = Link {
+        let link = FetchConnection {
             lane: state.lane,
             fetcher: state.fetcher.take()?,
         };
@@ -350,7 +350,7 @@ impl Fetchers {
         partitions: &mut Partitions,
         cx: &Context,
         effects: &mut Effects,
-    ) -> Option<Records> {
+    ) -> Option<FetchedRecords> {
         let FetchEnd {
             key,
             lane,
@@ -379,7 +379,7 @@ impl Fetchers {
         if is_poll {
             state.fetcher = Some(fetcher);
         } else {
-            state.backlog.release(Link { lane, fetcher });
+            state.backlog.release(FetchConnection { lane, fetcher });
         }
 
         match outcome {
@@ -387,7 +387,7 @@ impl Fetchers {
                 metrics.fetch_requests.with_label_values(&[&*cx.name]).inc();
                 self.rate_limit.count(outcome.record_bytes);
                 note_contact(&outcome, &requested, took, partitions, cx, effects);
-                Some(Records {
+                Some(FetchedRecords {
                     key,
                     is_poll,
                     requested,
@@ -430,13 +430,13 @@ impl Fetchers {
     /// Queues the batches of a response, and decides which partitions are a backlog.
     pub(super) fn queue(
         &mut self,
-        records: Records,
+        records: FetchedRecords,
         partitions: &mut Partitions,
         memory: &mut Memory,
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let Records {
+        let FetchedRecords {
             key,
             is_poll,
             requested,

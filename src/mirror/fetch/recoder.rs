@@ -16,7 +16,7 @@ use truemirror_wire::batch::RawBatch;
 use truemirror_wire::recode::{Piece, RecodeError, RecodeLimits, recode};
 use truemirror_wire::records::RecordsError;
 
-use crate::admission::{Admission, admit};
+use crate::admission::{JobAdmission, admit};
 use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::PartitionKey;
@@ -211,8 +211,8 @@ impl Recoder {
                 let has_room = memory.has_room_for_poll(job.broker, job.work_bytes);
                 let fits = has_room && job.room_bytes.is_some();
                 let admission = admit(others().count(), is_first, fits);
-                if admission != Admission::Granted {
-                    if admission == Admission::NoMemory && !has_room {
+                if admission != JobAdmission::Granted {
+                    if admission == JobAdmission::NoMemory && !has_room {
                         lacking_memory = Some((job.broker, job.work_bytes));
                     }
                     jobs.push_front(job);

@@ -113,7 +113,7 @@ pub(super) fn take(
         partition.queue_mut().reading_mut().found_fillers();
         delay_by(FILLERS_PAUSE, partition, effects);
     } else if let Some(error) = fetched.fault {
-        batches::take_damage(partition, &error, cx, effects);
+        batches::handle_corrupt_batch(partition, &error, cx, effects);
     } else if let Some((end, epoch)) = hole {
         partition.push_hole(end, epoch);
     }
@@ -304,7 +304,7 @@ pub(super) fn check_progress(
         let (tag, name) = partition.target();
         let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
         let mut reader = log
-            .with_patience(READ_TIMEOUT)
+            .with_retry_timeout(READ_TIMEOUT)
             .read(offset..readable, IsolationLevel::ReadCommitted);
         effects.send_for(tag, async move {
             let end = match reader.next().await {

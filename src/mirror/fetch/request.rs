@@ -26,7 +26,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A connection to a source broker, and its fetch session.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct FetchConnection {
     pub(super) lane: Lane,
     pub(super) fetcher: Fetcher,
 }
@@ -73,13 +73,13 @@ impl Request {
     pub(super) fn send(
         self,
         key: FetcherKey,
-        link: Link,
+        link: FetchConnection,
         partitions: &Partitions,
         memory: &mut Memory,
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let Link { lane, mut fetcher } = link;
+        let FetchConnection { lane, mut fetcher } = link;
         let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
         let describe = |partition: &Partition| {
             let reading = partition.queue().reading();

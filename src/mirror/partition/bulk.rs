@@ -3,7 +3,7 @@
 //! machine, and records the fill's stages in the state topic. `crate::bulk` sends the requests.
 
 use tokio::time::Instant;
-use truemirror_domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
+use truemirror_domain::fill::{FillRange, FillStage, FillStrategy, Kind, Method, choose, is_slow};
 use truemirror_domain::partition::{
     Bulk, BulkInputs, BulkTask, Gate, PartitionWork, Report, State, Stop, write_state,
 };
@@ -48,13 +48,13 @@ impl Partition {
 
         let copied_end = self.machine.acknowledged_end();
         let first_uncopied = copied_end.max(self.logs.source_start.unwrap_or(0));
-        let ahead = Stretch::between(Kind::Holes, first_uncopied, self.listed_source_end);
+        let ahead = FillRange::between(Kind::Holes, first_uncopied, self.listed_source_end);
         // In the worst case, every other offset is a hole.
-        let worst_case = Stretch {
+        let worst_case = FillRange {
             holes: ahead.missing.div_ceil(2),
             ..ahead
         };
-        choose(worst_case, self.means(cx)) == Way::Bulk
+        choose(worst_case, self.means(cx)) == FillStrategy::Bulk
     }
 
     /// True if a bulk fill may have something to do.
@@ -117,7 +117,9 @@ impl Partition {
         let means = self.means(cx);
         let current_topic_id = leaders.topic_id(&self.name.topic);
         let metadata = leaders.partition(&self.name);
-        let holes = self.stretch().filter(|stretch| stretch.kind == Kind::Holes);
+        let holes = self
+            .fill_range()
+            .filter(|fill_range| fill_range.kind == Kind::Holes);
         let machine = &self.machine;
         let source_end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
         let hole_ends = self.queue.entries().map_while(|entry| match entry {
@@ -137,7 +139,7 @@ impl Partition {
             stage: self.fill_stage(),
             may_write: self.recorded.is_settled() && cx.ownership.owns(&self.name),
             is_allowed: means.method == Method::Append,
-            is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == Way::Bulk),
+            is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == FillStrategy::Bulk),
             is_same_topic: topic_identity == TopicIdentity::Same,
             start: self.logs.destination_start.unwrap_or(0),
             copied: machine.is_positioned().then(|| machine.acknowledged_end()),
@@ -166,12 +168,12 @@ impl Partition {
     }
 
     /// Why the partition cannot use a bulk fill, if that makes its current holes slow to fill.
-    pub(crate) fn bulk_obstacle(&self, cx: &Context) -> Option<&str> {
-        let obstacle = self.bulk.obstacle()?;
+    pub(crate) fn bulk_fill_blocker(&self, cx: &Context) -> Option<&str> {
+        let blocker = self.bulk.blocker()?;
         if !self.state().copies() {
             return None;
         }
 
-        is_slow(self.stretch()?, self.means(cx)).then_some(obstacle)
+        is_slow(self.fill_range()?, self.means(cx)).then_some(blocker)
     }
 }

@@ -79,7 +79,7 @@ impl DestinationLeader {
         self.listed_at.take_if(|at| *at == broker).is_some()
     }
 
-    pub(super) fn void_entries(&mut self) {
+    pub(super) fn invalidate_lane_entries(&mut self) {
         self.listed_at = None;
     }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 use truemirror_config::Acks;
-use truemirror_domain::fill::{FillStage, Kind, Means, Method, Stretch, Way, choose};
+use truemirror_domain::fill::{
+    FillConditions, FillRange, FillStage, FillStrategy, Kind, Method, choose,
+};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::throughput::hole_pace::{Rates, Waits};
@@ -45,17 +47,17 @@ impl Partition {
 
     /// The next range to fill: the rest of the prefix, the gap before the queue, or the holes up to
     /// the last stable offset as estimated from the last response. `None` if no hole is known.
-    pub(crate) fn stretch(&self) -> Option<Stretch> {
+    pub(crate) fn fill_range(&self) -> Option<FillRange> {
         if let Some(prefix) = self.state().prefix() {
             let reached = self.machine.acknowledged_end().max(prefix.first_offset);
-            return Some(Stretch::between(Kind::Prefix, reached, prefix.end_offset));
+            return Some(FillRange::between(Kind::Prefix, reached, prefix.end_offset));
         }
 
         if let (Some(hole), Some(start)) = (self.queue.next_hole(), self.logs.source_start)
             && hole.first_offset < start
         {
             let end = hole.end_offset.min(start);
-            return Some(Stretch::between(Kind::Gap, hole.first_offset, end));
+            return Some(FillRange::between(Kind::Gap, hole.first_offset, end));
         }
 
         let end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
@@ -64,7 +66,7 @@ impl Partition {
 
     /// The available fill methods. `may_bulk` is true; a caller that knows of a blocker overrides
     /// it.
-    pub(crate) fn means(&self, cx: &Context) -> Means {
+    pub(crate) fn means(&self, cx: &Context) -> FillConditions {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
         let partitions = topic.and_then(|topic| u32::try_from(topic.partitions).ok());
@@ -74,15 +76,15 @@ impl Partition {
             .map_or(0, |ends| ends.last_stable_offset);
         let source_end = fetched_end.max(self.listed_source_end);
 
-        Means {
+        FillConditions {
             method: fill.method,
             threshold: fill.threshold,
             partitions: partitions.unwrap_or(1),
             may_lead: self.takeover().may_lead(),
             may_bulk: true,
-            measured: self
-                .stretch()
-                .map_or(Duration::ZERO, |stretch| self.hole_pace.time_for(stretch)),
+            measured: self.fill_range().map_or(Duration::ZERO, |fill_range| {
+                self.hole_pace.time_for(fill_range)
+            }),
             is_awaited: fill.method == Method::Takeover && self.is_awaited(cx),
             source_offsets: source_end.saturating_sub(self.logs.source_start.unwrap_or(0)),
         }
@@ -141,8 +143,8 @@ impl Partition {
         Some(Reason::new(Code::SlowTransactions, rates.found()).with_remedy(remedy))
     }
 
-    /// The fill method for the next range, which `stretch` returns.
-    pub(crate) fn way(&self, cx: &Context) -> Option<Way> {
-        Some(choose(self.stretch()?, self.means(cx)))
+    /// The fill method for the next range, which `fill_range` returns.
+    pub(crate) fn fill_strategy(&self, cx: &Context) -> Option<FillStrategy> {
+        Some(choose(self.fill_range()?, self.means(cx)))
     }
 }

@@ -74,7 +74,7 @@ impl Gap {
 impl Partition {
     /// True if the next offsets to append are a gap.
     pub(crate) fn is_at_gap(&self) -> bool {
-        self.stretch().is_some_and(|next| next.kind == Kind::Gap)
+        self.fill_range().is_some_and(|next| next.kind == Kind::Gap)
     }
 
     /// The end of the log, if only the empty records of a gap keep a stop from writing STOPPED.

@@ -120,7 +120,7 @@ impl Partition {
     }
 
     /// Applies the result of a comparison that found no difference.
-    pub(crate) fn take_alignment(&mut self, aligned: EqualLogs, cx: &Context) {
+    pub(crate) fn apply_alignment(&mut self, aligned: EqualLogs, cx: &Context) {
         let log_end = aligned.destination_log_end_offset;
         self.tail = Tail::equal_below(log_end);
         self.read_late_start(log_end, cx);
@@ -137,7 +137,7 @@ impl Partition {
             .min();
         let equal_end = first_left_out.or(aligned.source_ends_at).unwrap_or(log_end);
         let epoch = aligned.source_epoch;
-        self.queue.take_alignment(epoch, aligned.left_out);
+        self.queue.apply_alignment(epoch, aligned.left_out);
 
         // The queue may drop this epoch. If this turn copies no batch, the reverse mirror has no
         // other proof that the records were copied.

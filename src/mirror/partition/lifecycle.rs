@@ -18,7 +18,7 @@ use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::offsets::epoch_ends::EpochQuery;
 use truemirror_wire::reason_text;
 
-use super::shortfall::{StopAccount, StoppedCopy};
+use super::missing_records::{StopAccount, StoppedCopy};
 use super::{Partition, append_config};
 use crate::context::Context;
 use crate::effects::{Effects, PartitionAction, Timer};
@@ -224,7 +224,7 @@ impl Partition {
                 self.begin_stop_account();
                 self.source.responded(Instant::now());
                 // The partition may be listed as a backlog, but a failover does not back off.
-                self.destination.void_entries();
+                self.destination.invalidate_lane_entries();
                 effects.schedule(key, PartitionAction::AllowHoldAgain);
             }
             Effect::LeaveBehind(shortfall) => match &mut self.stop_account {

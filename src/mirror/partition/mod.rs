@@ -13,10 +13,10 @@ mod fill;
 mod gap;
 mod history;
 mod lifecycle;
+mod missing_records;
 mod overlap;
 mod queue;
 mod samples;
-mod shortfall;
 mod source_leader;
 mod table;
 mod tail;
@@ -35,8 +35,8 @@ use truemirror_domain::failback::history::OwnTurn;
 use truemirror_domain::failover::observation::Observation;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{
-    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, SourceStarts, State,
-    Trim, Undecided,
+    Bulk, Gate, LateRequests, Lifecycle, Logs, Progress, ProgressChange, Recorded, SourceStarts,
+    State, Trim, Undecided,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -51,19 +51,19 @@ use truemirror_metrics::PartitionMetrics;
 use self::destination_leader::DestinationLeader;
 use self::gap::Gap;
 pub(crate) use self::gap::{OwnEnd, Reader};
+use self::missing_records::StopAccount;
+pub(crate) use self::missing_records::UNKNOWN;
 use self::overlap::Overlap;
 pub(crate) use self::queue::{Entry, Hole, Queue, Queued};
 pub(crate) use self::samples::Samples;
-use self::shortfall::StopAccount;
-pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
 use self::tail::Tail;
-pub(crate) use self::takeover::{BegunOrder, Leading, Order, RecordsOrder};
+pub(crate) use self::takeover::{BegunOrder, RecordsOrder, TakeoverOrder, TakeoverState};
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
-use super::ownership::{AppendRight, Permit, Permits};
+use super::ownership::{AppendPermission, WritePermit, WritePermits};
 
 /// One mirrored partition.
 ///
@@ -79,7 +79,7 @@ pub(crate) struct Partition {
     recorded: Recorded,
     machine: AppendMachine,
     /// Replaced with the machine.
-    permits: Permits,
+    permits: WritePermits,
     /// Rises each time the machine gets a position. Responses to Produce requests from an earlier
     /// position are dropped.
     position_id: u64,
@@ -122,7 +122,7 @@ pub(crate) struct Partition {
     gap: Gap,
     bulk: Bulk<Instant>,
     samples: Samples,
-    takeover: Leading,
+    takeover: TakeoverState,
     metrics: PartitionMetrics,
 }
 
@@ -159,7 +159,7 @@ impl Partition {
             lifecycle: Lifecycle::new(random()),
             recorded: Recorded::default(),
             machine: AppendMachine::new(config),
-            permits: Permits::default(),
+            permits: WritePermits::default(),
             position_id: 0,
             source: SourceLeader::new(),
             destination: DestinationLeader::default(),
@@ -167,7 +167,7 @@ impl Partition {
             logs: Logs::default(),
             source_starts: SourceStarts::default(),
             own_turn: OwnTurn::default(),
-            late_requests: LateRequests::of_next_owner(Instant::now()),
+            late_requests: LateRequests::for_next_owner(Instant::now()),
             overlap: Overlap::default(),
             tail: Tail::default(),
             hole_pace: HolePace::default(),
@@ -186,7 +186,7 @@ impl Partition {
             gap: Gap::default(),
             bulk: Bulk::new(),
             samples: Samples::default(),
-            takeover: Leading::default(),
+            takeover: TakeoverState::default(),
             metrics,
         }
     }
@@ -245,7 +245,7 @@ impl Partition {
         &self.machine
     }
 
-    pub(crate) fn permit(&self, cx: &Context) -> Permit {
+    pub(crate) fn permit(&self, cx: &Context) -> WritePermit {
         self.permits.issue(&cx.ownership)
     }
 
@@ -347,7 +347,7 @@ impl Partition {
         &mut self.samples
     }
 
-    pub(crate) fn takeover(&self) -> &Leading {
+    pub(crate) fn takeover(&self) -> &TakeoverState {
         &self.takeover
     }
 
@@ -400,7 +400,7 @@ impl Partition {
     fn renew(&mut self, config: AppendConfig) {
         self.machine = AppendMachine::new(config);
         self.tag.generation = self.tag.generation.saturating_add(1);
-        self.permits = Permits::default();
+        self.permits = WritePermits::default();
         self.takeover.withdraw();
 
         self.position_id = self.position_id.saturating_add(1);
@@ -498,13 +498,13 @@ impl Partition {
 
     /// True if the next batch may be sent with this permission. A stop needs the lease, because
     /// the next owner may end it at a lower offset.
-    pub(crate) fn may_send(&self, right: AppendRight, now_ms: i64) -> bool {
-        match right {
-            AppendRight::All => true,
-            AppendRight::Continue => {
+    pub(crate) fn may_send(&self, permission: AppendPermission, now_ms: i64) -> bool {
+        match permission {
+            AppendPermission::All => true,
+            AppendPermission::Continue => {
                 self.state().stop().is_none() && self.machine.continues_own_append(now_ms)
             }
-            AppendRight::Nothing => false,
+            AppendPermission::Nothing => false,
         }
     }
 
@@ -542,7 +542,7 @@ impl Partition {
     }
 
     /// True if the partition is STOPPED, but an ACL still denies writes to its topic.
-    pub(crate) fn is_only_denied(&self) -> bool {
+    pub(crate) fn is_stopped_but_write_denied(&self) -> bool {
         self.recorded.value().state == PartitionState::Stopped
             && self
                 .lifecycle
@@ -558,7 +558,9 @@ impl Partition {
             {
                 PartitionState::LogTruncation
             }
-            PartitionState::Stopped if self.is_only_denied() => PartitionState::Stopping,
+            PartitionState::Stopped if self.is_stopped_but_write_denied() => {
+                PartitionState::Stopping
+            }
             state => state,
         }
     }
@@ -699,9 +701,12 @@ impl Partition {
 
     /// True if the source has responded since this process began the stop. `since_last_answer` is
     /// the time since any broker of the cluster last responded.
-    pub(crate) fn has_heard_source_in_stop(&self, since_last_answer: Option<Duration>) -> bool {
+    pub(crate) fn has_source_responded_during_stop(
+        &self,
+        since_last_answer: Option<Duration>,
+    ) -> bool {
         let account = self.stop_account.as_ref();
-        account.is_some_and(|account| account.has_heard_source(since_last_answer))
+        account.is_some_and(|account| account.has_source_responded(since_last_answer))
     }
 
     pub(crate) fn note_open_transactions(&mut self, count: usize) {
@@ -715,7 +720,11 @@ impl Partition {
     }
 
     /// Returns a change in the partition's progress, such as a stall, that is worth logging.
-    pub(crate) fn update_progress(&mut self, now: Instant, waits: bool) -> Option<Motion<Instant>> {
+    pub(crate) fn update_progress(
+        &mut self,
+        now: Instant,
+        waits: bool,
+    ) -> Option<ProgressChange<Instant>> {
         self.progress
             .update(now, self.logs.destination_high_watermark, waits)
     }

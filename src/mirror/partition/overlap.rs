@@ -44,7 +44,7 @@ impl Partition {
         }
 
         let (_, leader_epoch) = self.destination.leader()?;
-        let holes = self.stretch()?.holes;
+        let holes = self.fill_range()?.holes;
         let now = cx.started_at.elapsed();
         if !self
             .overlap

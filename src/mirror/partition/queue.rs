@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::append::Span;
-use truemirror_domain::fill::{Kind, Sample, Stretch};
+use truemirror_domain::fill::{FillRange, Kind, Sample};
 use truemirror_domain::partition::{Hidden, Reading};
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::LeaderEpoch;
@@ -247,7 +247,7 @@ impl Queue {
 
     /// Applies the result of a comparison that found the same records in both logs. If the source's
     /// leader does not know their epoch, the next fetch sends no epoch.
-    pub(super) fn take_alignment(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
+    pub(super) fn apply_alignment(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
         self.cursor_epoch = if self.reading.has_unknown_epoch() {
             LeaderEpoch::NONE
         } else {
@@ -335,20 +335,20 @@ impl Queue {
     /// Estimates the holes from the front of the queue up to `end_offset`, assuming that the log
     /// continues like the last response. The hole at the front may come from an earlier response,
     /// so it is the lower bound.
-    pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<Stretch> {
+    pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<FillRange> {
         let fetched = self.reading.offset;
         let first = self.first_offset().unwrap_or(fetched);
         let remaining = end_offset.max(fetched).saturating_sub(first);
-        let sampled = self.sample.stretch(remaining);
+        let sampled = self.sample.fill_range(remaining);
 
         let hole_end = self.next_hole().map_or(first, |hole| hole.end_offset);
-        let certain = Stretch::between(Kind::Holes, first, hole_end);
-        let stretch = Stretch {
+        let certain = FillRange::between(Kind::Holes, first, hole_end);
+        let fill_range = FillRange {
             missing: sampled.missing.max(certain.missing),
             holes: sampled.holes.max(certain.holes),
             ..sampled
         };
-        (stretch.missing > 0).then_some(stretch)
+        (fill_range.missing > 0).then_some(fill_range)
     }
 
     // ---- input
@@ -452,19 +452,19 @@ impl Queue {
         let Some(index) = self.later.iter().position(|later| later.is_job(id)) else {
             return;
         };
-        let mut behind = self.later.split_off(index);
+        let mut following = self.later.split_off(index);
         let Some(Deferred::Job {
             first_offset,
             epoch,
             mut bytes,
             ..
-        }) = behind.pop_front()
+        }) = following.pop_front()
         else {
             return;
         };
 
         if let Some(reason) = failure {
-            bytes = bytes.saturating_add(behind.drain(..).map(|later| later.size_bytes()).sum());
+            bytes = bytes.saturating_add(following.drain(..).map(|later| later.size_bytes()).sum());
             self.reading = match entries.last() {
                 Some(last) => Reading::at(last.end_offset(), last.epoch()),
                 None => Reading::at(first_offset, epoch),
@@ -476,7 +476,7 @@ impl Queue {
         self.bytes = self.bytes.saturating_sub(bytes).saturating_add(new_bytes);
 
         self.later
-            .extend(entries.into_iter().map(Deferred::Entry).chain(behind));
+            .extend(entries.into_iter().map(Deferred::Entry).chain(following));
         self.place_up_to_next_job(is_filling);
 
         self.later.shrink_to_fit();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::time::Instant;
-use truemirror_domain::fill::{Means, progress, rough_time};
+use truemirror_domain::fill::{FillConditions, progress, rough_time};
 use truemirror_domain::partition::{Event, Reading, TakeoverFailures, TakeoverResult};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
@@ -18,12 +18,12 @@ use truemirror_takeover::TakeoverError;
 use super::{Partition, Queue};
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::ownership::{Permit, Permits};
+use crate::ownership::{WritePermit, WritePermits};
 use crate::response::{Served, TakeoverOutcome};
 
 /// What a takeover must do for one partition.
 #[derive(Clone, Debug)]
-pub(crate) struct Order {
+pub(crate) struct TakeoverOrder {
     /// The broker id of truemirror.
     pub(crate) broker: BrokerId,
     /// The end of the destination's log.
@@ -44,20 +44,20 @@ pub(crate) struct RecordsOrder {
     /// The source's epoch of the last copied batch.
     pub(crate) last_epoch: LeaderEpoch,
     /// The end of the hole that follows the copy. A fetch has already confirmed this hole.
-    pub(crate) behind_hole: Reading,
+    pub(crate) after_hole: Reading,
     /// The epoch of the served batches. Brokers then reject all late requests with earlier epochs.
     pub(crate) producer_epoch: ProducerEpoch,
-    pub(crate) means: Means,
+    pub(crate) means: FillConditions,
 }
 
 /// The part that a partition has in a takeover, from the request on.
 #[derive(Debug)]
 struct Led {
-    order: Order,
+    order: TakeoverOrder,
     /// `None` while the partition waits for its takeover.
     begun_at: Option<Instant>,
     /// `None` once the partition has withdrawn from the running takeover.
-    permits: Option<Permits>,
+    permits: Option<WritePermits>,
     /// The offset that all replicas have reached.
     reached: Arc<AtomicI64>,
 }
@@ -65,16 +65,16 @@ struct Led {
 /// A partition that enters a running takeover.
 #[derive(Debug)]
 pub(crate) struct BegunOrder {
-    pub(crate) order: Order,
+    pub(crate) order: TakeoverOrder,
     /// Authorizes this process to carry out the order.
-    pub(crate) permit: Permit,
+    pub(crate) permit: WritePermit,
     /// The counter for the offset that all replicas have reached.
     pub(crate) reached: Arc<AtomicI64>,
 }
 
 /// The takeovers of one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Leading {
+pub(crate) struct TakeoverState {
     led: Option<Box<Led>>,
     failures: TakeoverFailures<Instant>,
     /// The error that has paused the takeovers.
@@ -83,7 +83,7 @@ pub(crate) struct Leading {
     has_just_ended: bool,
 }
 
-impl Leading {
+impl TakeoverState {
     pub(crate) fn may_lead(&self) -> bool {
         self.failures.paused_until(Instant::now()).is_none()
     }
@@ -94,7 +94,7 @@ impl Leading {
     }
 
     /// The order of a partition that waits for its takeover.
-    pub(crate) fn waiting(&self) -> Option<&Order> {
+    pub(crate) fn waiting(&self) -> Option<&TakeoverOrder> {
         let led = self.led.as_ref().filter(|led| led.begun_at.is_none())?;
         Some(&led.order)
     }
@@ -112,7 +112,7 @@ impl Leading {
             ));
         };
 
-        let Order {
+        let TakeoverOrder {
             broker, end, goal, ..
         } = led.order;
         let facts = match (led.begun_at, &led.permits) {
@@ -147,13 +147,13 @@ impl Leading {
 
 impl Partition {
     /// Forgets the append machine, the queue and all responses, and waits for a takeover.
-    pub(crate) fn wait_for_takeover(&mut self, order: Order) {
+    pub(crate) fn wait_for_takeover(&mut self, order: TakeoverOrder) {
         self.renew(self.machine.config().clone());
         self.takeover.led = Some(Box::new(Led {
             reached: Arc::new(AtomicI64::new(order.end)),
             order,
             begun_at: None,
-            permits: Some(Permits::default()),
+            permits: Some(WritePermits::default()),
         }));
     }
 
@@ -199,7 +199,7 @@ impl Partition {
         effects: &mut Effects,
     ) -> Option<String> {
         let led = self.takeover.led.take()?;
-        let has_advanced = self.take_served(&led, &outcome, cx);
+        let has_advanced = self.record_served(&led, &outcome, cx);
 
         let (result, error) = match outcome.result {
             _ if has_advanced => (TakeoverResult::Advanced, String::new()),
@@ -222,7 +222,7 @@ impl Partition {
 
     /// Records the offsets that all replicas have received, and returns false if there are none. A
     /// stop may complete without another comparison, so the history needs them now.
-    fn take_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
+    fn record_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
         let order = &led.order;
         let reached = led.reached.load(Ordering::Relaxed);
         let served = match order.records {

@@ -31,7 +31,7 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
 
     // A new group gets a state record in its first sync round, so the full delay applies to its
     // topic in time.
-    if cx.parts.states.model().has_commits(&cx.name, topic) {
+    if cx.parts.states.model().has_synced_offsets(&cx.name, topic) {
         for_rounds.saturating_add(groups.max_wait)
     } else {
         for_rounds
@@ -99,8 +99,8 @@ impl Partition {
         let start = self.logs.source_start?;
         let delay = trim_delay(&self.name.topic, cx);
         let heard_at = self.source.responded_at();
-        let longest_silence = cx.parts.config.fetch.max_wait.saturating_add(OVERDUE);
-        self.source_starts.note_answer(heard_at, longest_silence);
+        let max_outage = cx.parts.config.fetch.max_wait.saturating_add(OVERDUE);
+        self.source_starts.note_response(heard_at, max_outage);
         let delayed = self.source_starts.delayed(start, heard_at, delay);
 
         // The fillers of a gap never wait. The operator hears of the missing records in any case.

@@ -290,8 +290,8 @@ mod tests {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         harness.fetched(key, response(10, 10, Vec::new()));
-        for (silent_for, wanted) in [(0, (1, 0, true)), (5, (0, 1, false))] {
-            harness.pass(Duration::from_secs(silent_for));
+        for (unresponsive_for, wanted) in [(0, (1, 0, true)), (5, (0, 1, false))] {
+            harness.pass(Duration::from_secs(unresponsive_for));
             let sum = Summary::of(
                 &harness.mirror.partitions,
                 Instant::now(),

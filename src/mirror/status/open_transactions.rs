@@ -23,7 +23,7 @@ use crate::response::{PartitionResponse, Response};
 
 /// If the last stable offset does not advance for this long although there are later records,
 /// truemirror asks the source which transaction is open.
-const STANDS_STILL: Duration = Duration::from_secs(5);
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// The pause between two such reads.
 const READ_EVERY: Duration = Duration::from_secs(10);
@@ -95,7 +95,7 @@ impl OpenTransactions {
             }
 
             let is_due =
-                waited >= STANDS_STILL && held.asked_at.is_none_or(|at| at + READ_EVERY <= now);
+                waited >= STALLED_AFTER && held.asked_at.is_none_or(|at| at + READ_EVERY <= now);
             if is_due && let Some(broker) = partition.source().broker() {
                 held.asked_at = Some(now);
                 by_broker.entry(broker).or_default().push(Query {
@@ -175,7 +175,7 @@ async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Respon
 
 /// The time of the transaction's first record.
 async fn first_timestamp(cluster: &Cluster, query: Query) -> Option<i64> {
-    let log = Log::new(cluster, &query.partition, query.topic_id).with_patience(READ_TIMEOUT);
+    let log = Log::new(cluster, &query.partition, query.topic_id).with_retry_timeout(READ_TIMEOUT);
     let batch = log.batch_at(query.last_stable_offset).await.ok()??;
     Some(batch.records.first()?.timestamp)
 }

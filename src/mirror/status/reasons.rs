@@ -65,9 +65,14 @@ pub(super) fn status(
     let retry_at = state.failure().and_then(Failure::retry_at);
     let acknowledged = partition.machine().acknowledged_end();
     let reason = waits_for(partition, now, cx).or_else(|| {
-        let remark = remark(partition, limits, now, cx);
-        let blocker = partition.stands_still().then(|| blocker(partition, cx));
-        Reason::join(blocker.map(Reason::without_code).into_iter().chain(remark))
+        let loss_or_lag_cause = loss_or_lag_cause(partition, limits, now, cx);
+        let stall_cause = partition.stands_still().then(|| stall_cause(partition, cx));
+        Reason::join(
+            stall_cause
+                .map(Reason::without_code)
+                .into_iter()
+                .chain(loss_or_lag_cause),
+        )
     });
 
     PartitionStatus {
@@ -133,7 +138,7 @@ fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
              read it"
                 .to_owned()
         }
-        PartitionState::Stopping if partition.is_only_denied() => LIFTING.to_owned(),
+        PartitionState::Stopping if partition.is_stopped_but_write_denied() => LIFTING.to_owned(),
         PartitionState::EpochFencing => {
             "waiting for the new source leader to confirm that it has the mirrored records"
                 .to_owned()
@@ -156,7 +161,7 @@ fn takeover(partition: &Partition, now: Instant) -> Option<Reason> {
     if partition.takeover().is_led() {
         return Some(reason);
     }
-    if partition.stretch().is_none() || !partition.state().works() {
+    if partition.fill_range().is_none() || !partition.state().works() {
         return None;
     }
     let filling = filling(partition, now).map(Reason::without_code);
@@ -170,15 +175,15 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
         return None;
     }
 
-    let obstacle = partition.bulk_obstacle(cx);
-    let obstacle = obstacle.map(|text| {
+    let blocker = partition.bulk_fill_blocker(cx);
+    let blocker = blocker.map(|text| {
         Reason::new(
             Code::SlowHoles,
             format!("control records fill the holes, which is slow: {text}"),
         )
     });
     let progress = partition.bulk().reason(now);
-    if progress.is_none() && obstacle.is_none() {
+    if progress.is_none() && blocker.is_none() {
         return None;
     }
 
@@ -186,13 +191,18 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
         && partition.bulk().gate() != Gate::Shut
         && partition.state().copies()
         && partition.lag_records() > Some(0);
-    let blocker = is_blocked.then(|| Reason::without_code(blocker(partition, cx)));
+    let stall_cause = is_blocked.then(|| Reason::without_code(stall_cause(partition, cx)));
     let progress = progress.or_else(|| filling(partition, now).map(Reason::without_code));
-    Reason::join([progress, blocker, obstacle].into_iter().flatten())
+    Reason::join([progress, stall_cause, blocker].into_iter().flatten())
 }
 
 /// Additional information on a working partition: data that it has missed, or the cause of its lag.
-fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<Reason> {
+fn loss_or_lag_cause(
+    partition: &Partition,
+    limits: &Limits,
+    now: Instant,
+    cx: &Context,
+) -> Option<Reason> {
     let state = partition.state();
     if let Some(loss) = partition.recorded().value().doubts.reason() {
         return Some(loss);
@@ -283,7 +293,7 @@ fn distant_source(
 }
 
 /// The first stage of the data path at which a stalled partition is blocked.
-fn blocker(partition: &Partition, cx: &Context) -> String {
+fn stall_cause(partition: &Partition, cx: &Context) -> String {
     let name = partition.name();
     let machine = partition.machine();
     let Some((broker, _)) = cx.parts.destination.leader(name) else {
@@ -403,7 +413,7 @@ mod tests {
         let assert_names = |harness: &mut Harness, limits: Limits, wanted: &str| {
             let found = harness
                 .with(key, |partition, cx, _| {
-                    remark(partition, &limits, Instant::now(), cx)
+                    loss_or_lag_cause(partition, &limits, Instant::now(), cx)
                 })
                 .unwrap_or_default();
             let found = found.message();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{info, warn};
-use truemirror_domain::partition::{Motion, State};
+use truemirror_domain::partition::{ProgressChange, State};
 
 use super::reasons::{Limits, status};
 use crate::context::Context;
@@ -45,7 +45,7 @@ pub(super) fn log(
     for partition in partitions.iter_mut() {
         let waits = waits(partition, now, long_poll);
         match partition.update_progress(now, waits) {
-            Some(Motion::StandsStill { since }) => {
+            Some(ProgressChange::Stalled { since }) => {
                 halted += 1;
                 if halted <= NAMED_AT_ONCE {
                     let status = status(partition, limits, now, cx);
@@ -62,7 +62,7 @@ pub(super) fn log(
                     );
                 }
             }
-            Some(Motion::GoesOn) if resumed < NAMED_AT_ONCE => {
+            Some(ProgressChange::GoesOn) if resumed < NAMED_AT_ONCE => {
                 resumed += 1;
                 let name = partition.name();
                 let state = partition.shown_state();
@@ -74,7 +74,7 @@ pub(super) fn log(
                     "partition is no longer stalled"
                 );
             }
-            Some(Motion::GoesOn) | None => {}
+            Some(ProgressChange::GoesOn) | None => {}
         }
     }
 

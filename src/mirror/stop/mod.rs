@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
+use truemirror_domain::partition::{Cause, Event, GiveUpReason, SourceEnds, Stop, StopInputs};
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
@@ -21,7 +21,7 @@ pub(super) use self::undecided::{read_undecided, undecided_read};
 use super::context::Context;
 use super::effects::{Effects, PartitionAction};
 use super::keys::Tag;
-use super::offsets::{NoEnds, READ_TIMEOUT};
+use super::offsets::{EndOffsetsError, READ_TIMEOUT};
 use super::partition::{Partition, Partitions};
 use super::response::Response;
 
@@ -133,7 +133,7 @@ pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effect
             .is_abandoned
     {
         let reason = "an operator has ended the wait for the source".to_owned();
-        partition.on(Event::GiveUp(Shortfall::Other(reason)), cx, effects);
+        partition.on(Event::GiveUp(GiveUpReason::Other(reason)), cx, effects);
         effects.schedule(partition.key(), PartitionAction::ReadSourceEnds);
     }
 }
@@ -148,7 +148,7 @@ pub(super) fn epoch_ends_read(partitions: &mut Partitions, ends: Vec<(Tag, (Lead
 
 pub(super) fn source_ends_read(
     partitions: &mut Partitions,
-    responses: Vec<(Tag, Result<SourceEnds, NoEnds>)>,
+    responses: Vec<(Tag, Result<SourceEnds, EndOffsetsError>)>,
     cx: &Context,
     effects: &mut Effects,
 ) {
@@ -157,16 +157,16 @@ pub(super) fn source_ends_read(
     }
     for (tag, ends) in responses {
         if let Some(partition) = partitions.get_mut(tag.key) {
-            take_source_ends(partition, tag, ends, cx, effects);
+            handle_source_ends(partition, tag, ends, cx, effects);
         }
     }
 }
 
 /// Handles the end offsets of the source's log, or continues without them.
-fn take_source_ends(
+fn handle_source_ends(
     partition: &mut Partition,
     tag: Tag,
-    ends: Result<SourceEnds, NoEnds>,
+    ends: Result<SourceEnds, EndOffsetsError>,
     cx: &Context,
     effects: &mut Effects,
 ) {
@@ -194,7 +194,7 @@ fn take_source_ends(
                 && ends.high_watermark < partition.machine().acknowledged_end() =>
         {
             partition.source_mut().responded(Instant::now());
-            Event::SourceSilent
+            Event::SourceUnresponsive
         }
         (Ok(ends), _) => {
             partition.source_mut().responded(Instant::now());
@@ -205,15 +205,15 @@ fn take_source_ends(
         // source.
         (Err(_), _) if effects.was_frozen() => {
             partition.source_mut().responded(Instant::now());
-            Event::SourceSilent
+            Event::SourceUnresponsive
         }
         (Err(error), _) if source_liveness::is_gone(partition, error, cx) => {
-            Event::GiveUp(Shortfall::SourceGone)
+            Event::GiveUp(GiveUpReason::SourceGone)
         }
         // The partition may have another leader.
         (Err(_), _) => {
             cx.parts.source.request_refresh();
-            Event::SourceSilent
+            Event::SourceUnresponsive
         }
     };
     partition.on(event, cx, effects);

@@ -15,7 +15,7 @@ use truemirror_kafka::network::errors::is_connection_refused;
 
 use crate::context::Context;
 use crate::keys::Tag;
-use crate::offsets::{NoEnds, read_source_ends};
+use crate::offsets::{EndOffsetsError, read_source_ends};
 use crate::partition::Partition;
 use crate::response::Response;
 
@@ -23,7 +23,7 @@ use crate::response::Response;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time since any broker of the source responded, or since the mirror began.
-fn silent_for(cx: &Context) -> Duration {
+fn time_since_response(cx: &Context) -> Duration {
     let since = cx.parts.source_contact.view().since_last_answer;
     since.unwrap_or_else(|| cx.started_at.elapsed())
 }
@@ -32,17 +32,17 @@ pub(super) fn is_dead(cx: &Context) -> bool {
     let has_failed = cx.parts.source_contact.view().error.is_some();
     is_known_dead(
         has_failed,
-        Some(silent_for(cx)),
+        Some(time_since_response(cx)),
         cx.parts.config.fetch.max_wait,
     )
 }
 
 /// True if a stop goes on without the source after a request about `partition` has failed.
-pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> bool {
+pub(super) fn is_gone(partition: &Partition, error: EndOffsetsError, cx: &Context) -> bool {
     let silence = Silence {
-        refused: error == NoEnds::Refused,
+        refused: error == EndOffsetsError::Refused,
         partition: partition.source().responded_at().elapsed(),
-        cluster: Some(silent_for(cx)),
+        cluster: Some(time_since_response(cx)),
         long_poll: cx.parts.config.fetch.max_wait,
     };
     silence.ends_wait(last_sign(partition, cx))
@@ -50,7 +50,7 @@ pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> boo
 
 fn last_sign(partition: &Partition, cx: &Context) -> LastSign {
     let since_last_answer = cx.parts.source_contact.view().since_last_answer;
-    let has_answered_process = partition.has_heard_source_in_stop(since_last_answer);
+    let has_answered_process = partition.has_source_responded_during_stop(since_last_answer);
     let model = cx.parts.states.model();
     let has_answered_command = model
         .source_wait(&cx.name, &partition.name().topic)
@@ -74,14 +74,14 @@ pub(super) fn read_ends(
 ) -> impl Future<Output = Response> + use<> {
     let cluster = cx.parts.source.clone();
     let contact = Arc::clone(&cx.parts.source_contact);
-    let is_silent = silent_for(cx) > cx.parts.config.fetch.max_wait;
+    let is_silent = time_since_response(cx) > cx.parts.config.fetch.max_wait;
 
     async move {
         let any_broker = async {
             if is_silent {
                 connect_to_any(&cluster, &contact).await
             } else {
-                NoEnds::Silent
+                EndOffsetsError::Unresponsive
             }
         };
         let Some(leader) = leader else {
@@ -93,7 +93,7 @@ pub(super) fn read_ends(
         let ends = read_source_ends(&cluster, leader, targets, TIMEOUT);
         let (mut ends, of_any_broker) = match select(pin!(ends), pin!(any_broker)).await {
             Either::Left((ends, _)) if ends.iter().any(|(_, ends)| ends.is_ok()) => {
-                (ends, NoEnds::Silent)
+                (ends, EndOffsetsError::Unresponsive)
             }
             Either::Left((ends, any_broker)) => (ends, any_broker.await),
             Either::Right((of_any_broker, ends)) => (ends.await, of_any_broker),
@@ -102,7 +102,7 @@ pub(super) fn read_ends(
         // One broker is not the cluster: "connection refused" from the leader counts only if it is
         // the same for all brokers.
         for (_, ends) in &mut ends {
-            if *ends == Err(NoEnds::Refused) {
+            if *ends == Err(EndOffsetsError::Refused) {
                 *ends = Err(of_any_broker);
             }
         }
@@ -112,15 +112,15 @@ pub(super) fn read_ends(
 
 /// Tells `contact` if any broker accepts a new connection. An older connection may hang although
 /// its broker is back.
-async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> NoEnds {
+async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> EndOffsetsError {
     match tokio::time::timeout(TIMEOUT, cluster.any(Lane::Probe)).await {
         Ok(Ok(connection)) => {
             contact.answered();
             connection.close();
-            NoEnds::Silent
+            EndOffsetsError::Unresponsive
         }
-        Ok(Err(error)) if is_connection_refused(&error) => NoEnds::Refused,
-        Ok(Err(_)) | Err(_) => NoEnds::Silent,
+        Ok(Err(error)) if is_connection_refused(&error) => EndOffsetsError::Refused,
+        Ok(Err(_)) | Err(_) => EndOffsetsError::Unresponsive,
     }
 }
 
@@ -155,13 +155,25 @@ mod tests {
     async fn only_a_refused_connection_shortens_the_wait_for_the_source() {
         const TOO_MANY_OPEN_FILES: i32 = 24;
         for (error, wanted) in [
-            (ErrorKind::ConnectionRefused.into(), NoEnds::Refused),
-            (ErrorKind::NetworkUnreachable.into(), NoEnds::Silent),
-            (ErrorKind::HostUnreachable.into(), NoEnds::Silent),
-            (ErrorKind::AddrNotAvailable.into(), NoEnds::Silent),
+            (
+                ErrorKind::ConnectionRefused.into(),
+                EndOffsetsError::Refused,
+            ),
+            (
+                ErrorKind::NetworkUnreachable.into(),
+                EndOffsetsError::Unresponsive,
+            ),
+            (
+                ErrorKind::HostUnreachable.into(),
+                EndOffsetsError::Unresponsive,
+            ),
+            (
+                ErrorKind::AddrNotAvailable.into(),
+                EndOffsetsError::Unresponsive,
+            ),
             (
                 io::Error::from_raw_os_error(TOO_MANY_OPEN_FILES),
-                NoEnds::Silent,
+                EndOffsetsError::Unresponsive,
             ),
         ] {
             let error = Arc::new(error);

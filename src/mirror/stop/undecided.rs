@@ -11,7 +11,7 @@ use std::ops::Range;
 use futures::FutureExt;
 use tracing::warn;
 use truemirror_domain::failover::source_liveness::RECORDS;
-use truemirror_domain::partition::{Event, Shortfall, Stop, Transactions, Undecided};
+use truemirror_domain::partition::{Event, GiveUpReason, Stop, Transactions, Undecided};
 use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 
@@ -32,7 +32,7 @@ pub(crate) fn read_undecided(
     let end_offset = range.end;
     let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
     let mut reader = log
-        .with_patience(READ_TIMEOUT)
+        .with_retry_timeout(READ_TIMEOUT)
         .read(range, IsolationLevel::ReadUncommitted);
 
     let read = async move {
@@ -68,8 +68,8 @@ pub(crate) fn undecided_read(
 
     let event = match undecided {
         // The source has responded during this stop, so it gets the full timeout.
-        None if since.elapsed() < RECORDS => Event::SourceSilent,
-        None => Event::GiveUp(Shortfall::Undecided),
+        None if since.elapsed() < RECORDS => Event::SourceUnresponsive,
+        None => Event::GiveUp(GiveUpReason::Undecided),
         Some(undecided) => {
             let name = partition.name();
             let open_producers = undecided.open();

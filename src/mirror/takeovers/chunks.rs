@@ -178,9 +178,9 @@ impl Chunks {
     }
 
     /// Skips a hole that an earlier fetch has confirmed.
-    pub(super) fn skip_to(&mut self, behind_hole: &Reading) {
-        if behind_hole.offset > self.reading.offset {
-            self.reading = behind_hole.clone();
+    pub(super) fn skip_to(&mut self, after_hole: &Reading) {
+        if after_hole.offset > self.reading.offset {
+            self.reading = after_hole.clone();
         }
     }
 

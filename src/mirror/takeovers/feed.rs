@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use truemirror_config as config;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::fill::{Kind, Stretch, is_slow};
+use truemirror_domain::fill::{FillRange, Kind, is_slow};
 use truemirror_domain::partition::Reading;
 use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::contact::Contact;
@@ -219,9 +219,9 @@ impl Feed {
         // A takeover that leaves the log as it was would be repeated.
         let is_only_hole = sum.bytes == 0;
         if is_only_hole && self.has_ended {
-            self.chunks.skip_to(&self.order.behind_hole);
+            self.chunks.skip_to(&self.order.after_hole);
         }
-        let hole = Stretch::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
+        let hole = FillRange::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
         if is_only_hole || is_slow(hole, self.order.means) {
             self.chunks.end_hole()?;
         }

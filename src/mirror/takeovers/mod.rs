@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use truemirror_domain::fill::{FillStage, Method, Way};
+use truemirror_domain::fill::{FillStage, FillStrategy, Method};
 use truemirror_domain::memory::{served_partitions, takeover_bytes};
 use truemirror_domain::partition::{CatchUp, Goal, Reading, Stop};
 use truemirror_domain::types::{BrokerId, ProducerEpoch, TopicPartition};
@@ -32,7 +32,7 @@ use super::context::Context;
 use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::PartitionKey;
 use super::memory::{Memory, Reservation};
-use super::partition::{BegunOrder, Order, Partition, Partitions, RecordsOrder};
+use super::partition::{BegunOrder, Partition, Partitions, RecordsOrder, TakeoverOrder};
 use super::rate_limit::SharedPace;
 use super::response::{Response, TakeoverOutcome};
 
@@ -77,7 +77,7 @@ pub(crate) fn delays_appends(
         prefix.end_offset.saturating_sub(reached) > fill.prefix_limit
             && partition.fill_stage() != FillStage::Prefix
     });
-    if !is_above_limit && partition.way(cx) != Some(Way::Leave) {
+    if !is_above_limit && partition.fill_strategy(cx) != Some(FillStrategy::Leave) {
         return false;
     }
 
@@ -96,9 +96,14 @@ pub(crate) fn delays_appends(
 }
 
 /// What a takeover must do from offset `end` on. `None` if only appends can do it.
-fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Order> {
+fn order_for(
+    partition: &Partition,
+    broker: BrokerId,
+    end: i64,
+    cx: &Context,
+) -> Option<TakeoverOrder> {
     let jump = |goal: i64| {
-        (goal > end).then_some(Order {
+        (goal > end).then_some(TakeoverOrder {
             broker,
             end,
             goal,
@@ -131,7 +136,7 @@ fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) ->
 
     let source = partition.source();
     let stable = logs.source_ends.map_or(end, |ends| ends.last_stable_offset);
-    Some(Order {
+    Some(TakeoverOrder {
         broker,
         end,
         goal: stable.max(hole.end_offset),
@@ -139,7 +144,7 @@ fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) ->
             source_leader: source.broker()?,
             source_epoch: source.epoch(),
             last_epoch: queue.cursor_epoch(),
-            behind_hole: Reading::at(hole.end_offset, hole.epoch),
+            after_hole: Reading::at(hole.end_offset, hole.epoch),
             producer_epoch: ProducerEpoch(partition.machine().producer_epoch().0.checked_add(1)?),
             means: partition.means(cx),
         }),
@@ -557,7 +562,7 @@ fn log_end(partitions: usize, took: Duration, errors: &[TakeoverError], cx: &Con
     }
 }
 
-fn waiting_order(partitions: &Partitions, key: PartitionKey) -> Option<&Order> {
+fn waiting_order(partitions: &Partitions, key: PartitionKey) -> Option<&TakeoverOrder> {
     partitions.get(key)?.takeover().waiting()
 }
 

@@ -102,7 +102,7 @@ impl Harness {
         };
         let (membership, group) = GroupHandle::alone(session_timeout);
         let metrics = Metrics::new("0").unwrap();
-        let states = Handle::of_nobody(metrics.clone());
+        let states = Handle::without_states(metrics.clone());
         let clusters = BySide::from_fn(cluster);
         let (parts, channels) = parts(clusters, 1, states, group, metrics);
         parts.source_contact.answered();

@@ -4,7 +4,7 @@
 #![cfg(test)]
 
 use super::*;
-use crate::ownership::AppendRight;
+use crate::ownership::AppendPermission;
 
 #[tokio::test(start_paused = true)]
 async fn a_write_permit_is_revoked_by_a_lost_lease_a_restart_or_a_reassignment() {
@@ -35,19 +35,26 @@ async fn a_write_permit_is_revoked_by_a_lost_lease_a_restart_or_a_reassignment()
 async fn without_the_lease_a_process_only_continues_its_own_appends() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
-    assert_eq!(harness.mirror.cx.ownership.append_right(), AppendRight::All);
+    assert_eq!(
+        harness.mirror.cx.ownership.append_permission(),
+        AppendPermission::All
+    );
     // The machine has read its sequence from the broker, so another process may have written the
     // last batch.
-    assert!(!harness.partition(key).may_send(AppendRight::Continue, 0));
+    assert!(
+        !harness
+            .partition(key)
+            .may_send(AppendPermission::Continue, 0)
+    );
     harness.mirror.cx.parts.group.set_contact(false);
-    let right = harness.mirror.cx.ownership.append_right();
-    assert_eq!(right, AppendRight::Nothing);
+    let permission = harness.mirror.cx.ownership.append_permission();
+    assert_eq!(permission, AppendPermission::Nothing);
 
     let mut harness = Harness::with_session(Duration::ZERO);
     let ownership = &mut harness.mirror.cx.ownership;
-    assert_eq!(ownership.append_right(), AppendRight::Continue);
+    assert_eq!(ownership.append_permission(), AppendPermission::Continue);
     ownership.note_freeze();
-    assert_eq!(ownership.append_right(), AppendRight::Nothing);
+    assert_eq!(ownership.append_permission(), AppendPermission::Nothing);
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use truemirror_domain::shard::Refusal;
 use truemirror_domain::state_topic::state::DesiredState;
 
 use super::*;
-use crate::offsets::NoEnds;
+use crate::offsets::EndOffsetsError;
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -21,7 +21,7 @@ impl Harness {
         &mut self,
         time: Duration,
         key: PartitionKey,
-        end: Result<i64, NoEnds>,
+        end: Result<i64, EndOffsetsError>,
     ) {
         let begun = Instant::now();
         while begun.elapsed() < time {
@@ -33,7 +33,7 @@ impl Harness {
         }
     }
 
-    fn source_ends(&mut self, key: PartitionKey, end: Result<i64, NoEnds>) {
+    fn source_ends(&mut self, key: PartitionKey, end: Result<i64, EndOffsetsError>) {
         let ends = end.map(|end| SourceEnds {
             last_stable_offset: end,
             high_watermark: end,
@@ -130,7 +130,7 @@ async fn a_stop_keeps_waiting_for_a_responsive_source_while_fetches_are_held_up(
 
 #[tokio::test(start_paused = true)]
 async fn a_source_that_has_responded_during_the_stop_is_given_the_full_timeout() {
-    for fault in [NoEnds::Refused, NoEnds::Silent] {
+    for fault in [EndOffsetsError::Refused, EndOffsetsError::Unresponsive] {
         let (mut harness, key) = stopped_at_50();
         harness.pass_while_source_says(Duration::from_secs(59), key, Err(fault));
         assert_eq!(harness.goal(key), Some(50), "{fault:?}");
@@ -143,8 +143,12 @@ async fn a_source_that_has_responded_during_the_stop_is_given_the_full_timeout()
 async fn a_stop_gives_up_sooner_on_connection_refused_than_on_a_timeout() {
     let seconds = Duration::from_secs;
     for (fault, waits, gone) in [
-        (NoEnds::Refused, Duration::from_millis(500), seconds(1)),
-        (NoEnds::Silent, seconds(10), seconds(2)),
+        (
+            EndOffsetsError::Refused,
+            Duration::from_millis(500),
+            seconds(1),
+        ),
+        (EndOffsetsError::Unresponsive, seconds(10), seconds(2)),
     ] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -161,28 +165,28 @@ async fn a_stop_gives_up_sooner_on_connection_refused_than_on_a_timeout() {
 async fn a_stop_retries_a_source_known_to_be_dead_once_before_giving_up() {
     // Whether the source has ever responded to this process, the seconds since then, its response
     // now, and whether the stop gives up.
-    for (has_answered, silent_for, answer, gives_up) in [
+    for (has_answered, unresponsive_for, answer, gives_up) in [
         (false, 0, Ok(50), false),
         (false, 30, Ok(50), false),
         (true, 30, Ok(50), false),
-        (false, 0, Err(NoEnds::Refused), false),
-        (false, 2, Err(NoEnds::Refused), true),
-        (true, 2, Err(NoEnds::Refused), true),
-        (true, 2, Err(NoEnds::Silent), false),
-        (true, 30, Err(NoEnds::Silent), true),
+        (false, 0, Err(EndOffsetsError::Refused), false),
+        (false, 2, Err(EndOffsetsError::Refused), true),
+        (true, 2, Err(EndOffsetsError::Refused), true),
+        (true, 2, Err(EndOffsetsError::Unresponsive), false),
+        (true, 30, Err(EndOffsetsError::Unresponsive), true),
     ] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         if !has_answered {
             harness.mirror.cx.parts.source_contact = Arc::new(Contact::new("m", Side::Source));
         }
-        harness.pass(Duration::from_secs(silent_for));
+        harness.pass(Duration::from_secs(unresponsive_for));
         let lost = std::io::Error::other("connection lost");
         harness.mirror.cx.parts.source_contact.failed(&lost);
         harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
         assert!(matches!(harness.stop(key), Stop::CatchUp(last) if last.is_asked()));
         harness.source_ends(key, answer);
-        let case = format!("{has_answered} {silent_for} {answer:?}");
+        let case = format!("{has_answered} {unresponsive_for} {answer:?}");
         assert_eq!(harness.is_fencing(key), gives_up, "{case}");
     }
 }
@@ -192,7 +196,7 @@ async fn a_timeout_while_the_process_was_suspended_does_not_make_a_stop_give_up(
     let (mut harness, key) = stopped_at_50();
     harness.pass(Duration::from_secs(1));
     tokio::time::advance(LONG).await;
-    harness.source_ends(key, Err(NoEnds::Silent));
+    harness.source_ends(key, Err(EndOffsetsError::Unresponsive));
     assert_eq!(harness.goal(key), Some(50));
 }
 
@@ -243,7 +247,7 @@ async fn a_lost_control_batch_response_does_not_block_a_stop_pause_or_handover()
 
 #[tokio::test(start_paused = true)]
 async fn a_new_owner_stops_without_a_control_record_if_it_has_caught_up_with_the_source() {
-    for source_end in [Ok(10), Err(NoEnds::Refused)] {
+    for source_end in [Ok(10), Err(EndOffsetsError::Refused)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));

@@ -34,7 +34,7 @@ impl Account {
     /// On Linux each thread has its own credentials. Requires root.
     pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let as_user = || {
-            set_thread_groups(&self.further_groups())?;
+            set_thread_groups(&self.supplementary_groups())?;
             set_thread_gid(Gid::from_raw(self.gid))?;
             set_thread_uid(Uid::from_raw(self.uid))?;
             Ok(work())
@@ -44,7 +44,7 @@ impl Account {
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    fn further_groups(&self) -> Vec<Gid> {
+    fn supplementary_groups(&self) -> Vec<Gid> {
         let own_group = |entry: &str| {
             let [_name, _password, gid, members] = *Vec::from_iter(entry.split(':')) else {
                 return None;

@@ -107,7 +107,7 @@ fn warn_of_lockout(clusters: &MirrorClusters<'_>, first: &FirstAcls, report: &mu
     let count = first.rules.len();
     let advice = first_acl_advice(tools, &first.rules, NAMES_IN_COMMAND);
 
-    let doubt = format!(
+    let warning = format!(
         "truemirror cannot read allow.everyone.if.no.acl.found on {destination}. If it is true, \
          the first ACL of a resource locks out all other clients, and {count} of the synced ACLs \
          would be the first"
@@ -123,11 +123,11 @@ fn warn_of_lockout(clusters: &MirrorClusters<'_>, first: &FirstAcls, report: &mu
         ),
         DefaultAccess::OpenUnlessSuperuser => (
             format!(
-                "{doubt}. truemirror holds them back then, unless its principal is a superuser"
+                "{warning}. truemirror holds them back then, unless its principal is a superuser"
             ),
             format!("if the setting is true, {advice}"),
         ),
-        DefaultAccess::Unknown => (doubt, format!("if the setting is true, {advice}")),
+        DefaultAccess::Unknown => (warning, format!("if the setting is true, {advice}")),
     };
     let remedy = format!("{remedy}\nor {}", ACLS.turn_off);
     report.warn(ACLS.check, &clusters.mirror.name, found, remedy);

@@ -25,7 +25,7 @@ pub(super) enum RowCause {
     /// A request about groups has failed at a broker.
     GroupRequestFailed,
     /// A request for truemirror's permissions on topics has failed.
-    RightsUnknown,
+    PermissionsUnknown,
     /// A cluster rejects a request about a topic.
     Refused(ClusterRefusal),
     /// The metadata of a topic has this error.
@@ -33,7 +33,7 @@ pub(super) enum RowCause {
     /// The patterns match an internal topic.
     InternalTopic,
     /// A topic's name suggests a replication cycle.
-    CopyInRing,
+    ReplicationCycle,
     /// The source keeps a topic in tiered storage.
     TieredStorage,
     /// The destination does not accept the source's value of this setting.
@@ -60,7 +60,7 @@ pub(super) enum RowCause {
 /// The "found" column of a row, with its cause and subject. A plain string converts to a value
 /// without a cause, whose row is never merged with others.
 #[derive(Clone, Debug)]
-pub(super) struct Observation {
+pub(super) struct RowFinding {
     pub(super) text: String,
     pub(super) cause: Option<RowCause>,
     /// The topic or server that the text is about; the first one if there are several.
@@ -69,8 +69,8 @@ pub(super) struct Observation {
 
 impl RowCause {
     /// A finding with this cause, about a broker or a process.
-    pub(super) fn observed(self, text: String) -> Observation {
-        Observation {
+    pub(super) fn observed(self, text: String) -> RowFinding {
+        RowFinding {
             text,
             cause: Some(self),
             subject: None,
@@ -78,15 +78,15 @@ impl RowCause {
     }
 
     /// A finding with this cause, about a topic.
-    pub(super) fn at_topic(self, topic: &str, text: String) -> Observation {
-        Observation {
+    pub(super) fn at_topic(self, topic: &str, text: String) -> RowFinding {
+        RowFinding {
             subject: Some(topic.into()),
             ..self.observed(text)
         }
     }
 }
 
-impl<T: Into<String>> From<T> for Observation {
+impl<T: Into<String>> From<T> for RowFinding {
     fn from(text: T) -> Self {
         Self {
             text: text.into(),

@@ -33,7 +33,7 @@ use truemirror_wire::api::producers::DescribeProducersRequest;
 use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
 use truemirror_wire::schema::Request;
 
-use super::cause::{Observation, RowCause};
+use super::cause::{RowCause, RowFinding};
 use super::report::{CheckReport, some};
 use crate::survey::{self, Connected, Remedy};
 
@@ -130,7 +130,7 @@ async fn check_connections(
             continue;
         };
 
-        let found = |text| Observation {
+        let found = |text| RowFinding {
             text,
             cause: Some(RowCause::Unreachable(discriminant(error))),
             subject: Some(server.to_string().into()),

@@ -35,7 +35,7 @@ pub(super) type BatchLimits = BTreeMap<Arc<str>, i64>;
 
 /// The destination's validation results for one topic.
 #[derive(Default)]
-struct Answers {
+struct ValidationResults {
     concessions: Vec<Concession>,
     /// The rejection of an override, without which the topic cannot be mirrored.
     rejected_override: Option<AdminError>,
@@ -101,10 +101,10 @@ impl Validator<'_> {
     }
 
     /// The validations that cannot share a request with other topics.
-    async fn one_topic(&self, name: &Arc<str>, topic: &Topic) -> Answers {
-        let mut answers = Answers {
+    async fn one_topic(&self, name: &Arc<str>, topic: &Topic) -> ValidationResults {
+        let mut answers = ValidationResults {
             concessions: topic.concessions.clone(),
-            ..Answers::default()
+            ..ValidationResults::default()
         };
 
         match (&topic.plan, &topic.restoration) {
@@ -131,7 +131,7 @@ impl Validator<'_> {
                     .await
                 {
                     Ok(concession) => answers.concessions.extend(concession),
-                    Err(error) if error.blames_a_config() => {
+                    Err(error) if error.is_config_error() => {
                         answers.rejected_override = Some(error)
                     }
                     Err(error) => answers.error = Some(error),
@@ -193,7 +193,7 @@ impl Validator<'_> {
     async fn existing_topics(
         &self,
         planned: &MirrorTopics,
-        answers: &mut BTreeMap<Arc<str>, Answers>,
+        answers: &mut BTreeMap<Arc<str>, ValidationResults>,
     ) -> Result<(), AdminError> {
         let mut changes = Vec::new();
         let mut restorations = Restorations::new();
@@ -237,7 +237,7 @@ impl Validator<'_> {
 
 fn report_concessions(
     clusters: &MirrorClusters<'_>,
-    answers: &BTreeMap<Arc<str>, Answers>,
+    answers: &BTreeMap<Arc<str>, ValidationResults>,
     report: &mut CheckReport,
 ) {
     let source = clusters.source.name();
@@ -283,7 +283,7 @@ fn report_concessions(
 fn report_rejections(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
-    answers: &BTreeMap<Arc<str>, Answers>,
+    answers: &BTreeMap<Arc<str>, ValidationResults>,
     report: &mut CheckReport,
 ) {
     let label = clusters.mirror.name.as_str();

@@ -67,7 +67,7 @@ async fn check_recreation(
         .filter(|name| destination.listing.topics.contains_key(*name))
         .cloned()
         .collect();
-    let lacking = topics_without_rights(connection, clusters, &existing, &[]).await;
+    let lacking = topics_without_permissions(connection, clusters, &existing, &[]).await;
     if lacking.is_empty() {
         return;
     }
@@ -88,7 +88,7 @@ async fn check_rescue_topics(
     report: &mut CheckReport,
 ) {
     let examples: Vec<_> = planned.keys().map(|name| rescue_topic(name, 0)).collect();
-    let lacking = topics_without_rights(connection, clusters, &examples, &[WRITE, READ]).await;
+    let lacking = topics_without_permissions(connection, clusters, &examples, &[WRITE, READ]).await;
     let prefixes: Vec<String> = planned
         .keys()
         .zip(&examples)
@@ -115,17 +115,17 @@ async fn check_rescue_topics(
 }
 
 /// The topics that truemirror may not create, or on which it lacks one of `operations`.
-async fn topics_without_rights(
+async fn topics_without_permissions(
     connection: &Connection,
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
     operations: &[Operation],
 ) -> Vec<Arc<str>> {
     let timeout = clusters.destination.time_limit;
-    let rights = allowed(connection, topics, timeout).await;
+    let permissions = allowed(connection, topics, timeout).await;
 
     let mut lacking = Vec::new();
-    for (name, bits) in rights.unwrap_or_default() {
+    for (name, bits) in permissions.unwrap_or_default() {
         // Create on the cluster is also enough, but a topic's authorized operations do not show it.
         let lacks = !missing(bits, operations).is_empty()
             || (!missing(bits, &[CREATE]).is_empty()

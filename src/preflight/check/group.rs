@@ -49,7 +49,7 @@ pub(super) async fn group(
                     return report.fail(GROUP, DESTINATION, found, grant());
                 }
                 // This broker does not coordinate the group.
-                Some(code) if code.is_of_coordinator() => {}
+                Some(code) if code.is_coordinator_error() => {}
                 _ => last_error = Some((broker, error)),
             },
         }

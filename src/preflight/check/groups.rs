@@ -22,7 +22,7 @@ use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::cause::RowCause;
-use super::grants::{Kind, Rights};
+use super::grants::{Kind, Permissions};
 use super::missing_permissions;
 use super::permissions::{DESCRIBE, missing};
 use super::report::{CheckReport, some};
@@ -199,9 +199,9 @@ async fn check_visible(
         return report.ok(CHECK, label, found);
     }
 
-    let mut rights = Rights::default();
-    rights.add(Kind::Group, &hidden, &[DESCRIBE]);
-    let commands = rights.commands(&source.tools);
+    let mut permissions = Permissions::default();
+    permissions.add(Kind::Group, &hidden, &[DESCRIBE]);
+    let commands = permissions.commands(&source.tools);
     report.fail(
         CHECK,
         label,
@@ -215,8 +215,8 @@ async fn check_visible(
 
 /// Those of `scopes` whose groups the source is not known to list.
 async fn unlisted_scopes(source: &Connected, scopes: Vec<Scope>) -> Vec<Scope> {
-    let rights = source.rights().await;
-    if rights.is_ok_and(|rights| missing(rights, &[DESCRIBE]).is_empty()) {
+    let permissions = source.permissions().await;
+    if permissions.is_ok_and(|permissions| missing(permissions, &[DESCRIBE]).is_empty()) {
         return Vec::new();
     }
 

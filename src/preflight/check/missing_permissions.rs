@@ -11,7 +11,7 @@ use truemirror_kafka::admin::permissions::{
 };
 
 use super::DESTINATION;
-use super::cause::{Observation, RowCause};
+use super::cause::{RowCause, RowFinding};
 use super::grants::{Kind, Resource, When, allowed_operations, required};
 use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, TopicPlan};
@@ -63,7 +63,7 @@ impl<'r> Requirement<'r> {
         let allowed = match allowed_operations(cluster, self.kind, self.names).await {
             Ok(allowed) => allowed,
             Err(error) => {
-                let found = RowCause::RightsUnknown.observed(error.found);
+                let found = RowCause::PermissionsUnknown.observed(error.found);
                 return report.fail(check, label, found, cluster.see_log());
             }
         };
@@ -115,7 +115,7 @@ impl<'r> Requirement<'r> {
                 cluster.name()
             );
             let is_mirrored_topic = self.kind == Kind::Topic && label != DESTINATION;
-            let found = Observation {
+            let found = RowFinding {
                 subject: names
                     .first()
                     .filter(|_| is_mirrored_topic)
@@ -243,7 +243,7 @@ pub(super) async fn on_cluster(
     connected: &Connected,
     work: When,
 ) -> Result<Option<MissingOnCluster>, SurveyError> {
-    let allowed = connected.rights().await?;
+    let allowed = connected.permissions().await?;
     let mut missing = required(work, Resource::Cluster, connected.cluster.side());
     missing.retain(|operation| lacks(allowed, *operation));
 

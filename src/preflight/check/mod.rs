@@ -51,10 +51,10 @@ use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 use truemirror_readiness::Measured;
 
-use self::cause::{Observation, RowCause};
+use self::cause::{RowCause, RowFinding};
 use self::clusters::connect;
 pub use self::grants::{
-    GrantFlags, GrantOptions, Grants, RIGHTS, Resource, Right, UnknownSide, When, grants,
+    GrantFlags, GrantOptions, Grants, PERMISSIONS, Permission, Resource, UnknownSide, When, grants,
 };
 use self::next_step::command_with_file;
 pub use self::offline::check_offline;
@@ -348,7 +348,7 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
         let mirror = &row.mirror;
         let text = format!("{}: {}", row.name, row.remark);
         let outcome = existing.outcomes.get(&*row.name);
-        let found = |text| Observation {
+        let found = |text| RowFinding {
             text,
             cause: outcome.cloned().map(RowCause::Existing),
             subject: Some(row.name.as_str().into()),

@@ -61,13 +61,13 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckRepor
         Err(error) => return report.refused(CHECK, &mirror.name, destination, error),
     }
 
-    if may_be_super_user(clusters, report).await {
+    if may_be_superuser(clusters, report).await {
         warn_of_lockout(clusters, &rules, report);
     }
 }
 
 /// False if a broker proves that truemirror's principal is not a superuser.
-async fn may_be_super_user(clusters: &MirrorClusters<'_>, report: &mut CheckReport) -> bool {
+async fn may_be_superuser(clusters: &MirrorClusters<'_>, report: &mut CheckReport) -> bool {
     let mirror = clusters.mirror;
     let destination = clusters.destination;
     let group = probe_group(rand::random());

@@ -117,12 +117,10 @@ fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<CheckRes
         InCheck::NoRow => None,
         InCheck::WarnsOfNote => (finding.severity == Severity::Note).then_some(CheckResult::Warn),
         InCheck::WarnsOfStartedPair => (is_pair && !is_new).then_some(CheckResult::Warn),
-        InCheck::FailsOnObstacleOfPair if is_pair && finding.is_obstacle() => {
-            Some(CheckResult::Fail)
-        }
-        InCheck::FailsOnObstacle if finding.is_obstacle() => Some(CheckResult::Fail),
+        InCheck::FailsOnBlockerOfPair if is_pair && finding.is_blocker() => Some(CheckResult::Fail),
+        InCheck::FailsOnBlocker if finding.is_blocker() => Some(CheckResult::Fail),
         InCheck::Fails => Some(CheckResult::Fail),
-        InCheck::Warns | InCheck::FailsOnObstacleOfPair | InCheck::FailsOnObstacle => {
+        InCheck::Warns | InCheck::FailsOnBlockerOfPair | InCheck::FailsOnBlocker => {
             Some(CheckResult::Warn)
         }
     }

@@ -12,7 +12,7 @@ use truemirror_config::Config;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::markers::{MarkerAccess, marker_access};
-use truemirror_kafka::admin::permissions::{operation_names, takes_markers_with_alter};
+use truemirror_kafka::admin::permissions::{accepts_markers_with_alter, operation_names};
 
 use super::DESTINATION;
 use super::configs::BatchLimits;
@@ -62,7 +62,7 @@ async fn access(config: &Config, destination: &Connected) -> Result<MarkerAccess
 
 fn grant(destination: &Connected) -> Remedy {
     let mut brokers = destination.brokers.iter();
-    let when = if brokers.all(|(_, connection)| takes_markers_with_alter(connection)) {
+    let when = if brokers.all(|(_, connection)| accepts_markers_with_alter(connection)) {
         When::Markers
     } else {
         When::OldMarkers

@@ -8,7 +8,7 @@ use serde::Serialize;
 use truemirror_kafka::cluster::tools::Grantee;
 use truemirror_terminal::output::abridged;
 
-use super::cause::{Observation, RowCause};
+use super::cause::{RowCause, RowFinding};
 use crate::survey::{Connected, Remedy, SurveyError};
 
 /// The result of one check.
@@ -72,7 +72,7 @@ impl CheckReport {
         self.rows.iter().any(|row| row.result == result)
     }
 
-    pub(super) fn ok(&mut self, check: &str, label: &str, found: impl Into<Observation>) {
+    pub(super) fn ok(&mut self, check: &str, label: &str, found: impl Into<RowFinding>) {
         self.push(
             check,
             label,
@@ -86,7 +86,7 @@ impl CheckReport {
         &mut self,
         check: &str,
         label: &str,
-        found: impl Into<Observation>,
+        found: impl Into<RowFinding>,
         remedy: impl Into<Remedy>,
     ) {
         self.push(check, label, CheckResult::Warn, found.into(), remedy.into());
@@ -96,7 +96,7 @@ impl CheckReport {
         &mut self,
         check: &str,
         label: &str,
-        found: impl Into<Observation>,
+        found: impl Into<RowFinding>,
         remedy: impl Into<Remedy>,
     ) {
         self.push(check, label, CheckResult::Fail, found.into(), remedy.into());
@@ -137,7 +137,7 @@ impl CheckReport {
         check: &str,
         label: &str,
         result: CheckResult,
-        found: Observation,
+        found: RowFinding,
         remedy: Remedy,
     ) {
         self.rows.push(Row {

@@ -15,12 +15,12 @@ use crate::survey::{MirrorClusters, Remedy};
 const CHECK: &str = "shared address";
 
 /// A missing requirement, and what to do about it.
-struct Gap {
+struct UnmetRequirement {
     found: String,
     remedy: Remedy,
 }
 
-impl Gap {
+impl UnmetRequirement {
     fn new(found: impl Into<String>, remedy: impl Into<Remedy>) -> Self {
         Self {
             found: found.into(),
@@ -54,16 +54,16 @@ pub(super) async fn check(
     }
 }
 
-fn configuration_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
+fn configuration_gaps(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement> {
     let mut gaps = Vec::new();
     if !clusters.config.names_both_clusters(clusters.mirror) {
-        gaps.push(Gap::new(
+        gaps.push(UnmetRequirement::new(
             "a cluster has no name, so /api/v1/active cannot name the active cluster",
             "set destination.name and mirror.source.name, with the same names at both sites",
         ));
     }
     if !clusters.mirror.policy.fence_standby {
-        gaps.push(Gap::new(
+        gaps.push(UnmetRequirement::new(
             "mirror.policy.fence_standby is false, so producers may stay on the standby",
             "remove that key",
         ));
@@ -71,29 +71,29 @@ fn configuration_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
     gaps
 }
 
-async fn fence_gap(clusters: &MirrorClusters<'_>) -> Option<Gap> {
+async fn fence_gap(clusters: &MirrorClusters<'_>) -> Option<UnmetRequirement> {
     let destination = clusters.destination.name();
     let effect = "so running clients stay there when it becomes the standby";
     let restart = "restart all clients after each switch";
 
     if clusters.destination.tools.has_iam() {
         let found = format!("ACLs do not apply to the IAM clients of {destination}, {effect}");
-        return Some(Gap::new(found, restart));
+        return Some(UnmetRequirement::new(found, restart));
     }
     match clusters.destination.acls().await {
         Ok(Some(_)) => None,
-        Ok(None) => Some(Gap::new(
+        Ok(None) => Some(UnmetRequirement::new(
             format!("{destination} has no authorizer, {effect}"),
             format!("set authorizer.class.name on its brokers, or {restart}"),
         )),
-        Err(error) => Some(Gap::new(
+        Err(error) => Some(UnmetRequirement::new(
             format!("truemirror cannot fence {destination}: {}", error.found),
             error.remedy,
         )),
     }
 }
 
-async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
+async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement> {
     let mut gaps = Vec::new();
     for (connected, work) in [
         (clusters.source, "compare the producer IDs"),
@@ -110,16 +110,16 @@ async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<Gap> {
                     missing.operations,
                     connected.name()
                 );
-                gaps.push(Gap::new(found, missing.grant));
+                gaps.push(UnmetRequirement::new(found, missing.grant));
             }
-            Err(error) => gaps.push(Gap::new(error.found, error.remedy)),
+            Err(error) => gaps.push(UnmetRequirement::new(error.found, error.remedy)),
         }
     }
     gaps
 }
 
 /// Leader epochs are raised through leader elections, which need a second replica.
-fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<Gap> {
+fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<UnmetRequirement> {
     let destination = clusters.destination;
     let factor_of = |name: &Arc<str>, plan: &TopicPlan| match plan {
         TopicPlan::Create {
@@ -148,7 +148,7 @@ fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<
             destination.name(),
             some(&names)
         );
-        Gap::new(
+        UnmetRequirement::new(
             found,
             "add a replica, or restart the consumers after a failover",
         )

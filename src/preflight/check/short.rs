@@ -23,8 +23,11 @@ impl Findings {
         for script in &self.scripts {
             let is_granted =
                 |row: &mut &Row| row.grantee.is_some() && row.grantee == script.grantee;
-            let lacking_rights: Vec<_> = problems.extract_if(.., is_granted).collect();
-            entries.push(Entry::of_rights(script, &lacking_rights));
+            let lacking_permissions: Vec<_> = problems.extract_if(.., is_granted).collect();
+            entries.push(Entry::from_missing_permissions(
+                script,
+                &lacking_permissions,
+            ));
         }
         entries.extend(fold(problems));
 
@@ -64,7 +67,7 @@ struct Entry<'r> {
 
 impl<'r> Entry<'r> {
     /// The first row in full, and the subject or else the finding of each other row.
-    fn of_cause(first: &'r Row, others: &[&Row]) -> Self {
+    fn from_cause(first: &'r Row, others: &[&Row]) -> Self {
         let found = clauses::lines(&first.found).into_iter();
         let mut lines: Vec<String> = found.map(str::to_owned).collect();
 
@@ -89,7 +92,7 @@ impl<'r> Entry<'r> {
     }
 
     /// One entry for all rows that running `script` would fix.
-    fn of_rights(script: &'r Script, rows: &[&Row]) -> Self {
+    fn from_missing_permissions(script: &'r Script, rows: &[&Row]) -> Self {
         let has_failed = rows.iter().any(|row| row.result == CheckResult::Fail);
         let user = script.principal.as_deref().unwrap_or("truemirror");
         let remedy = script
@@ -145,7 +148,7 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
     for row in rows {
         match causes
             .iter_mut()
-            .find(|(first, _)| have_one_cause(first, row))
+            .find(|(first, _)| have_same_cause(first, row))
         {
             Some((_, others)) => others.push(row),
             None => causes.push((row, Vec::new())),
@@ -156,7 +159,7 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
     // file.
     let mut entries: Vec<Entry<'_>> = Vec::new();
     for (first, others) in causes {
-        let entry = Entry::of_cause(first, &others);
+        let entry = Entry::from_cause(first, &others);
         match entries
             .iter_mut()
             .find(|known| known.says_the_same_as(&entry))
@@ -172,7 +175,7 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
     entries
 }
 
-fn have_one_cause(first: &Row, second: &Row) -> bool {
+fn have_same_cause(first: &Row, second: &Row) -> bool {
     first.cause.is_some()
         && first.cause == second.cause
         && first.check == second.check

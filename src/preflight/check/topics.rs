@@ -13,8 +13,8 @@ use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_kafka::cluster::tools::Tools;
 
-use super::cause::{Observation, RowCause};
-use super::grants::{Kind, Rights};
+use super::cause::{RowCause, RowFinding};
+use super::grants::{Kind, Permissions};
 use super::missing_permissions;
 use super::permissions::ORIGINAL;
 use super::report::{CheckReport, some};
@@ -130,9 +130,9 @@ fn planned_topics<'t>(
 
 /// Topics that a cluster rejects with the same error code share a cause, if the code is specific
 /// enough.
-fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> Observation {
+fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> RowFinding {
     let refusal = error.refusal.filter(|refusal| refusal.tells_cause());
-    Observation {
+    RowFinding {
         text,
         cause: refusal.map(RowCause::Refused),
         subject: topic.cloned(),
@@ -141,9 +141,9 @@ fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -
 
 /// The remedy for a pattern without a match.
 fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
-    let mut rights = Rights::default();
-    rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
-    let commands = rights.commands(&tools.clone().without_prefix());
+    let mut permissions = Permissions::default();
+    permissions.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
+    let commands = permissions.commands(&tools.clone().without_prefix());
     if commands.is_empty() {
         return "correct the pattern: topic names contain only letters, digits, dots, underscores \
                 and hyphens"
@@ -203,7 +203,7 @@ fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
     let in_ring = source
         .topics
         .keys()
-        .filter(|name| filter.closes_ring(name) && filter.patterns_select(name));
+        .filter(|name| filter.closes_cycle(name) && filter.patterns_select(name));
     for name in in_ring {
         let found = format!(
             "{} is not mirrored, because its name suggests a replication cycle",
@@ -212,7 +212,7 @@ fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
         report.warn(
             "topics",
             label,
-            RowCause::CopyInRing.at_topic(tools.topic(name), found),
+            RowCause::ReplicationCycle.at_topic(tools.topic(name), found),
             "add its name to mirror.topics.include or to mirror.topics.exclude",
         );
     }

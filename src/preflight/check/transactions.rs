@@ -54,7 +54,7 @@ pub(super) async fn check(
         if let Some(sample) = holes_in(clusters.source, name.clone(), offsets).await
             && let Some(rates) = Rates::if_behind(sample.holes, time, hole_time)
         {
-            let rates = rates.of_markers(sample.missing, sample.holes).found();
+            let rates = rates.per_transaction(sample.missing, sample.holes).found();
             let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
             let found = RowCause::FastTransactions.at_topic(&name.topic, found);
             let remedy = Rates::remedy(clusters.mirror.fill.method, may_overlap(clusters));

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use truemirror_coordinator::Pairing;
 use truemirror_coordinator::{Earlier, ReadModel};
 use truemirror_domain::failback::planner::Plan;
-use truemirror_domain::failback::restraint::no_permit;
+use truemirror_domain::failback::repair_guard::no_permit;
 use truemirror_domain::gate::{Destruction, Passage};
 use truemirror_domain::reasons::with_command;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::{Approval, Grantor, Permit};
+use truemirror_domain::state_topic::permit::{Approval, Grantor, RepairPermit};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_removal::{Obstacle, Preview, Removal, Resource, Settings, Subject, Unknown};
+use truemirror_removal::{Preview, Removal, RepairBlocker, Resource, Settings, Subject, Unknown};
 use truemirror_takeover::Takeover;
 use truemirror_terminal::output::counted;
 
@@ -50,7 +50,7 @@ pub(crate) enum TopicFate {
         deletes_topic: bool,
         /// The topic has records that only the destination has.
         has_own_records: bool,
-        blockers: Vec<Blocker>,
+        blockers: Vec<RemovalBlockerKind>,
     },
     /// A fact about the topic could not be read.
     Unknown,
@@ -59,13 +59,13 @@ pub(crate) enum TopicFate {
 /// Something that blocks a removal. Missing permissions compare equal for all resources of one
 /// type.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Blocker {
-    Right {
+pub(crate) enum RemovalBlockerKind {
+    MissingPermission {
         side: Side,
         operations: Vec<&'static str>,
         resource_kind: Discriminant<Resource>,
     },
-    Other(Obstacle),
+    Other(RepairBlocker),
 }
 
 impl TopicFate {
@@ -77,22 +77,26 @@ impl TopicFate {
             Ok(Preview::Removes(removal)) => Some(Self::Removal {
                 deletes_topic: removal.cuts.is_empty(),
                 has_own_records: removal.amount.only_at_destination > 0,
-                blockers: removal.obstacles.iter().map(Blocker::of).collect(),
+                blockers: removal
+                    .obstacles
+                    .iter()
+                    .map(RemovalBlockerKind::of)
+                    .collect(),
             }),
             Err(_) => Some(Self::Unknown),
         }
     }
 }
 
-impl Blocker {
-    fn of(obstacle: &Obstacle) -> Self {
-        match obstacle {
-            Obstacle::Right {
+impl RemovalBlockerKind {
+    fn of(blocker: &RepairBlocker) -> Self {
+        match blocker {
+            RepairBlocker::MissingPermission {
                 side,
                 operations,
                 resource,
                 ..
-            } => Self::Right {
+            } => Self::MissingPermission {
                 side: *side,
                 operations: operations.clone(),
                 resource_kind: discriminant(resource),
@@ -212,7 +216,7 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         {
             let approval = expected_approval(clusters.states, paired.as_ref(), &subject);
             match Box::pin(missing_permit(&approval, &subject, removal)).await {
-                Ok(obstacle) => removal.obstacles.extend(obstacle),
+                Ok(blocker) => removal.obstacles.extend(blocker),
                 Err(unknown) => preview = Err(unknown),
             }
         }
@@ -268,13 +272,13 @@ fn expected_approval(
         (Some(Note::RepairAllowed(permit)), _) => permit,
         (_, Some((pairing, plan))) if awaits_permit(plan) => {
             let whole_logs = subject.common_partitions().map(|index| (index, i64::MAX));
-            Permit {
+            RepairPermit {
                 grantor: Grantor::Failover,
                 log_ends: pairing
                     .covered_by_failover(topic, LogOffsets::new(topic_id, whole_logs.collect())),
             }
         }
-        _ => Permit::default(),
+        _ => RepairPermit::default(),
     };
 
     let failover_time_ms = paired.and_then(|(pairing, _)| pairing.failover_time_ms(topic));
@@ -286,7 +290,7 @@ async fn missing_permit(
     approval: &Approval,
     subject: &Subject<'_>,
     removal: &Removal,
-) -> Result<Option<Obstacle>, Unknown> {
+) -> Result<Option<RepairBlocker>, Unknown> {
     let topic = subject.name;
     let mirror = &subject.settings.mirror;
 
@@ -305,7 +309,9 @@ async fn missing_permit(
         unpermitted_records,
         subject.clusters.map(|cluster| cluster.name()),
     );
-    Ok(Some(Obstacle::Fatal(with_command(&words, mirror, topic))))
+    Ok(Some(RepairBlocker::Fatal(with_command(
+        &words, mirror, topic,
+    ))))
 }
 
 /// The rows for a deletion or a truncation. Adds the topic to `restarts` unless the removal is
@@ -354,7 +360,7 @@ fn removal_rows(
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles
             .iter()
-            .map(|obstacle| clusters.explain(obstacle))
+            .map(|blocker| clusters.explain(blocker))
             .collect();
         let obstacles = obstacles.join("; ");
         let message = format!(

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::types::TopicPartition;
-use truemirror_removal::{ClusterCommits, Extent, Removal, Subject, Unknown};
+use truemirror_removal::{ClusterGroupOffsets, Extent, Removal, Subject, Unknown};
 
 use crate::survey::{Connected, MirrorClusters};
 
@@ -18,9 +18,9 @@ pub(crate) struct MovedGroups {
     /// Why the list of groups may be incomplete.
     pub(crate) unknown: Option<Unknown>,
     /// The destination's committed offsets, read when the first repair needs them.
-    at_destination: Option<ClusterCommits>,
+    at_destination: Option<ClusterGroupOffsets>,
     /// The source's committed offsets, read when the first synced group needs them.
-    at_source: Option<ClusterCommits>,
+    at_source: Option<ClusterGroupOffsets>,
 }
 
 impl MovedGroups {
@@ -38,8 +38,8 @@ impl MovedGroups {
 
     /// The groups on the destination whose offsets truemirror may not read, if there is a repair.
     pub(crate) fn hidden(&self) -> &[Arc<str>] {
-        let commits = self.at_destination.as_ref();
-        commits.map_or(&[], |commits| &commits.hidden)
+        let consumer_offsets = self.at_destination.as_ref();
+        consumer_offsets.map_or(&[], |consumer_offsets| &consumer_offsets.hidden)
     }
 
     async fn find(
@@ -64,7 +64,9 @@ impl MovedGroups {
             }
 
             let places = offsets.into_iter().map(|(partition, offset)| {
-                let offset_in = |commits: &ClusterCommits| commits.offset(&group, topic, partition);
+                let offset_in = |consumer_offsets: &ClusterGroupOffsets| {
+                    consumer_offsets.offset(&group, topic, partition)
+                };
                 let name = TopicPartition::of(topic, partition);
                 let committed = offset_in(at_destination).unwrap_or(offset);
                 match at_source.and_then(offset_in) {
@@ -84,12 +86,12 @@ impl MovedGroups {
 }
 
 async fn read_once<'c>(
-    known: &'c mut Option<ClusterCommits>,
+    known: &'c mut Option<ClusterGroupOffsets>,
     connected: &Connected,
-) -> Result<&'c ClusterCommits, Unknown> {
-    let commits = match known.take() {
-        Some(commits) => commits,
-        None => ClusterCommits::read(&connected.cluster, connected.time_limit).await?,
+) -> Result<&'c ClusterGroupOffsets, Unknown> {
+    let consumer_offsets = match known.take() {
+        Some(consumer_offsets) => consumer_offsets,
+        None => ClusterGroupOffsets::read(&connected.cluster, connected.time_limit).await?,
     };
-    Ok(known.insert(commits))
+    Ok(known.insert(consumer_offsets))
 }

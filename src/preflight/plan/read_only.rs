@@ -70,7 +70,7 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         return rows;
     }
 
-    match proof_of_no_super_user(clusters).await {
+    match proof_of_non_superuser(clusters).await {
         Ok(None) => {
             let acls = Acls::new(&rules);
             for (name, topic) in unrecorded {
@@ -98,7 +98,7 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
 }
 
 /// Evidence that truemirror's principal is not a superuser, if any can be found without a test ACL.
-async fn proof_of_no_super_user(
+async fn proof_of_non_superuser(
     clusters: &MirrorClusters<'_>,
 ) -> Result<Option<String>, SurveyError> {
     let destination = clusters.destination;

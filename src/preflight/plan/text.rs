@@ -44,7 +44,7 @@ impl Plan {
     /// With the clusters of a `pair`, one heading replaces those of the mirrors.
     fn list(&self, pair: Option<&BySide<String>>, detail: Detail) -> String {
         let entries = match detail {
-            Detail::Folded => grouped(&self.rows, Row::likeness),
+            Detail::Folded => grouped(&self.rows, Row::merge_key),
             Detail::EachRow => self.rows.iter().map(|row| (row, Vec::new())).collect(),
         };
 
@@ -147,7 +147,7 @@ impl Row {
         }
     }
 
-    fn likeness(&self) -> Likeness<'_> {
+    fn merge_key(&self) -> MergeKey<'_> {
         let (subject, key) = self.subject();
         let removes_records = matches!(self.action, Action::Recreate | Action::Truncate);
         let words = self.remark.split([' ', ':', ',']);
@@ -159,7 +159,7 @@ impl Row {
             remark: words.filter(|word| *word != subject).collect(),
         };
 
-        Likeness {
+        MergeKey {
             mirror: &self.mirror,
             what: self.what,
             action: self.action.to_string(),
@@ -170,7 +170,7 @@ impl Row {
 
 /// Rows with the same likeness share an entry.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Likeness<'r> {
+struct MergeKey<'r> {
     mirror: &'r str,
     what: &'static str,
     action: String,

@@ -13,19 +13,19 @@ use std::time::Duration;
 use indicatif::{DecimalBytes, HumanCount};
 use truemirror_config::Fill;
 use truemirror_domain::fill::{
-    Kind, LED_PARTITION_TIME, Means, Method, TAKEOVER_TIME, THRESHOLD, Way, choose, cost,
-    rough_time,
+    FillConditions, FillStrategy, Kind, LED_PARTITION_TIME, Method, TAKEOVER_TIME, THRESHOLD,
+    choose, cost, rough_time,
 };
 use truemirror_domain::memory::{served_partitions, takeover_bytes};
-use truemirror_domain::partition::BEHIND_HORIZON;
+use truemirror_domain::partition::PAST_HORIZON;
 use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::boxed;
-use truemirror_kafka::records::cleaner::broker_obstacle;
+use truemirror_kafka::records::cleaner::broker_blocker;
 use truemirror_takeover::TAKEOVER_PARTITIONS;
 use truemirror_terminal::output::{abridged, counted};
 
-use super::stretches::{self, Part, TopicStretches, number};
+use super::empty_ranges::{self, Part, TopicRanges, number};
 use super::{MirrorClusters, SurveyError};
 
 /// Shorter times are not reported.
@@ -76,12 +76,12 @@ pub async fn estimate(
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
 ) -> Costs {
-    let stretches = Box::pin(stretches::read(clusters, topics, deleted)).await;
+    let ranges = Box::pin(empty_ranges::read(clusters, topics, deleted)).await;
 
     let destination = clusters.destination;
     let brokers: Vec<BrokerId> = destination.brokers.iter().map(|(id, _)| *id).collect();
-    let cleaner_obstacle = if needs_cleaner(&stretches.topics) {
-        broker_obstacle(&destination.cluster, &brokers, destination.time_limit).await
+    let cleaner_blocker = if needs_cleaner(&ranges.topics) {
+        broker_blocker(&destination.cluster, &brokers, destination.time_limit).await
     } else {
         Ok(None)
     };
@@ -95,21 +95,21 @@ pub async fn estimate(
         has_takeover_table: clusters.config.destination.takeover.is_some(),
         hosts: number(hosts.len()).max(1),
         served_in_takeover: number(served_partitions(takeover_bytes(memory_bytes))),
-        cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),
+        cleaner_blocker: excluded.or_else(|| cleaner_blocker.ok().flatten()),
     };
 
     Costs {
-        topics: stretches
+        topics: ranges
             .topics
             .iter()
             .map(|topic| setup.topic(topic))
             .collect(),
-        total: setup.total(&stretches.topics, &stretches.unsampled),
-        unreadable: stretches.unreadable,
+        total: setup.total(&ranges.topics, &ranges.unsampled),
+        unreadable: ranges.unreadable,
     }
 }
 
-fn needs_cleaner(topics: &[TopicStretches]) -> bool {
+fn needs_cleaner(topics: &[TopicRanges]) -> bool {
     let mut parts = topics.iter().flat_map(|topic| &topic.parts);
     parts.any(|part| part.is_cleanable)
 }
@@ -132,24 +132,24 @@ struct FillCost {
 }
 
 impl FillCost {
-    fn add_part(&mut self, part: &Part, way: Way, replicas: u32) {
-        let cost = cost(part.stretch, way);
-        let time = match (way, part.stretch.kind) {
-            (Way::Leave, Kind::Holes) => {
+    fn add_part(&mut self, part: &Part, way: FillStrategy, replicas: u32) {
+        let cost = cost(part.fill_range, way);
+        let time = match (way, part.fill_range.kind) {
+            (FillStrategy::Leave, Kind::Holes) => {
                 self.served = self.served.saturating_add(1);
                 return;
             }
-            (Way::Leave, Kind::Prefix | Kind::Gap) => {
+            (FillStrategy::Leave, Kind::Prefix | Kind::Gap) => {
                 self.jumps = self.jumps.saturating_add(1);
                 return;
             }
             // Each replica cleans its own log.
-            (Way::Bulk, Kind::Holes) => cost.time.saturating_mul(replicas),
+            (FillStrategy::Bulk, Kind::Holes) => cost.time.saturating_mul(replicas),
             // A follower does not read the records, so it counts half.
-            (Way::Bulk, Kind::Prefix | Kind::Gap) => {
+            (FillStrategy::Bulk, Kind::Prefix | Kind::Gap) => {
                 cost.time.saturating_mul(replicas.saturating_add(1)) / 2
             }
-            (Way::Control, _) => cost.time,
+            (FillStrategy::Control, _) => cost.time,
         };
 
         self.filling = self.filling.saturating_add(time);
@@ -170,16 +170,17 @@ struct Setup {
     /// The partitions that get records in one takeover; at least 1.
     served_in_takeover: u32,
     /// Why the destination's cleaner cannot remove bulk fillers.
-    cleaner_obstacle: Option<String>,
+    cleaner_blocker: Option<String>,
 }
 
 impl Setup {
     /// Assumes that the controllers accept truemirror as a broker, and that no group consumes a
     /// copy that has a gap. Holes count as a bulk fill if that covers most of their offsets.
-    fn way(&self, topic: &TopicStretches, part: &Part, method: Method) -> Way {
-        let is_cleaned =
-            part.is_cleanable && self.cleaner_obstacle.is_none() && topic.behind_horizon <= 50;
-        let means = Means {
+    fn way(&self, topic: &TopicRanges, part: &Part, method: Method) -> FillStrategy {
+        let is_cleaned = part.is_cleanable
+            && self.cleaner_blocker.is_none()
+            && topic.percent_after_horizon <= 50;
+        let means = FillConditions {
             measured: Duration::ZERO,
             is_awaited: false,
             method,
@@ -187,12 +188,12 @@ impl Setup {
             partitions: topic.partitions,
             may_lead: !topic.is_tiered,
             source_offsets: part.source_offsets,
-            may_bulk: part.stretch.kind != Kind::Holes || is_cleaned,
+            may_bulk: part.fill_range.kind != Kind::Holes || is_cleaned,
         };
-        choose(part.stretch, means)
+        choose(part.fill_range, means)
     }
 
-    fn work(&self, topics: &[TopicStretches], method: Method) -> FillCost {
+    fn work(&self, topics: &[TopicRanges], method: Method) -> FillCost {
         let mut work = FillCost::default();
         for topic in topics {
             for part in &topic.parts {
@@ -215,7 +216,7 @@ impl Setup {
 
     /// If the configured method is slow, the methods that take at most half the time. A method that
     /// needs no access to the controllers comes first.
-    fn faster(&self, topics: &[TopicStretches]) -> Vec<(Method, Duration)> {
+    fn faster(&self, topics: &[TopicRanges]) -> Vec<(Method, Duration)> {
         let mut to_beat = self.time(self.work(topics, self.fill.method));
         let mut faster = Vec::new();
         for method in [Method::Append, Method::Takeover] {
@@ -252,23 +253,23 @@ impl Setup {
         texts.reduce(|first, second| format!("{first}\nor {second}"))
     }
 
-    fn topic(&self, topic: &TopicStretches) -> TopicCost {
+    fn topic(&self, topic: &TopicRanges) -> TopicCost {
         let alone = std::slice::from_ref(topic);
         let work = self.work(alone, self.fill.method);
         let faster = self.faster(alone);
         let time = self.time(work);
 
         let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes].into_iter();
-        let stretches: Vec<String> = kinds.filter_map(|kind| self.words(topic, kind)).collect();
+        let ranges: Vec<String> = kinds.filter_map(|kind| self.words(topic, kind)).collect();
         let replicas = counted(usize::try_from(topic.replicas).unwrap_or(0), "replica");
         let mut facts = vec![format!(
             "{}. This takes about {} and {}",
-            stretches.join("; "),
+            ranges.join("; "),
             rough_time(time),
             disk(work, &replicas)
         )];
 
-        let has = |kind| topic.parts.iter().any(|part| part.stretch.kind == kind);
+        let has = |kind| topic.parts.iter().any(|part| part.fill_range.kind == kind);
         if has(Kind::Gap) {
             facts.push(
                 "partitions that were MIRRORING before have a gap there (mirror.policy.on_gap)"
@@ -276,12 +277,12 @@ impl Setup {
             );
         }
         if self.fill.method == Method::Append && needs_cleaner(alone) {
-            facts.extend(self.cleaner_obstacle.clone());
-            let percent = topic.behind_horizon;
+            facts.extend(self.cleaner_blocker.clone());
+            let percent = topic.percent_after_horizon;
             if percent > 0 {
                 facts.push(format!(
                     "holes in the last {percent} % of the offsets are filled with control records, \
-                     because {BEHIND_HORIZON}"
+                     because {PAST_HORIZON}"
                 ));
             }
         }
@@ -296,7 +297,7 @@ impl Setup {
         if let Some(part) = self.above_limit(topic) {
             facts.push(format!(
                 "partition {} has {} of these offsets, mirror.fill.prefix_limit is {}",
-                part.partition, part.stretch.missing, self.fill.prefix_limit
+                part.partition, part.fill_range.missing, self.fill.prefix_limit
             ));
             refusal = Some(self.limit_remedy(part, &faster));
         }
@@ -312,7 +313,7 @@ impl Setup {
 
     /// The remedy for a prefix above the limit. Of the `faster` methods it offers only a takeover.
     fn limit_remedy(&self, prefix: &Part, faster: &[(Method, Duration)]) -> String {
-        let offsets = prefix.stretch.missing;
+        let offsets = prefix.fill_range.missing;
         let raise = format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
 
         let takeover = faster
@@ -325,20 +326,23 @@ impl Setup {
     }
 
     /// The longest prefix, if it exceeds `prefix_limit`. The limit does not apply to gaps.
-    fn above_limit<'t>(&self, topic: &'t TopicStretches) -> Option<&'t Part> {
+    fn above_limit<'t>(&self, topic: &'t TopicRanges) -> Option<&'t Part> {
         let limit = u64::try_from(self.fill.longest_prefix()).unwrap_or(0);
         let parts = topic.parts.iter();
         parts
-            .filter(|part| part.stretch.kind == Kind::Prefix && part.stretch.missing > limit)
-            .max_by_key(|part| part.stretch.missing)
+            .filter(|part| part.fill_range.kind == Kind::Prefix && part.fill_range.missing > limit)
+            .max_by_key(|part| part.fill_range.missing)
     }
 
     /// Describes the ranges of one kind, and how the longest of them is filled.
-    fn words(&self, topic: &TopicStretches, kind: Kind) -> Option<String> {
-        let parts = topic.parts.iter().filter(|part| part.stretch.kind == kind);
-        let longest = parts.clone().max_by_key(|part| part.stretch.missing)?;
+    fn words(&self, topic: &TopicRanges, kind: Kind) -> Option<String> {
+        let parts = topic
+            .parts
+            .iter()
+            .filter(|part| part.fill_range.kind == kind);
+        let longest = parts.clone().max_by_key(|part| part.fill_range.missing)?;
         let partitions = counted(parts.clone().count(), "partition");
-        let missing = parts.map(|part| part.stretch.missing);
+        let missing = parts.map(|part| part.fill_range.missing);
         let offsets = HumanCount(missing.fold(0, u64::saturating_add));
 
         let place = match kind {
@@ -353,20 +357,22 @@ impl Setup {
         };
 
         Some(match (self.way(topic, longest, self.fill.method), kind) {
-            (Way::Leave, _) => format!("truemirror skips {place} with a takeover"),
-            (Way::Control, _) => format!("truemirror fills {place} with control records"),
-            (Way::Bulk, Kind::Prefix) => format!("truemirror fills {place} with empty records"),
-            (Way::Bulk, Kind::Gap) => format!(
+            (FillStrategy::Leave, _) => format!("truemirror skips {place} with a takeover"),
+            (FillStrategy::Control, _) => format!("truemirror fills {place} with control records"),
+            (FillStrategy::Bulk, Kind::Prefix) => {
+                format!("truemirror fills {place} with empty records")
+            }
+            (FillStrategy::Bulk, Kind::Gap) => format!(
                 "truemirror fills {place} with empty records, or much more slowly if a group \
                  consumes the mirrored topic"
             ),
-            (Way::Bulk, Kind::Holes) => {
+            (FillStrategy::Bulk, Kind::Holes) => {
                 format!("truemirror fills {place} in bulk, and the log cleaner removes the fillers")
             }
         })
     }
 
-    fn total(&self, topics: &[TopicStretches], unsampled: &[Arc<str>]) -> Option<TotalCost> {
+    fn total(&self, topics: &[TopicRanges], unsampled: &[Arc<str>]) -> Option<TotalCost> {
         let work = self.work(topics, self.fill.method);
         let time = self.time(work);
 
@@ -408,7 +414,7 @@ fn disk(work: FillCost, replicas: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::fill::Stretch;
+    use truemirror_domain::fill::FillRange;
 
     use super::*;
 
@@ -422,15 +428,15 @@ mod tests {
             has_takeover_table: false,
             hosts: 1,
             served_in_takeover: 6,
-            cleaner_obstacle: None,
+            cleaner_blocker: None,
         }
     }
 
     /// A compacted topic on one replica, with a partition for each number of missing offsets.
-    fn topic(kind: Kind, missing: &[u64]) -> TopicStretches {
+    fn topic(kind: Kind, missing: &[u64]) -> TopicRanges {
         let parts = (0..).zip(missing).map(|(partition, missing)| Part {
             partition,
-            stretch: Stretch {
+            fill_range: FillRange {
                 kind,
                 missing: *missing,
                 holes: if kind == Kind::Holes { 10_000 } else { 1 },
@@ -438,10 +444,10 @@ mod tests {
             is_cleanable: kind == Kind::Holes,
             source_offsets: 0,
         });
-        TopicStretches {
+        TopicRanges {
             is_tiered: false,
             topic: "t".into(),
-            behind_horizon: 0,
+            percent_after_horizon: 0,
             partitions: number(missing.len()),
             replicas: 1,
             parts: parts.collect(),
@@ -515,7 +521,7 @@ mod tests {
             (Kind::Prefix, 2_000_000_000, 1, 4, 200),
             (Kind::Holes, 11_000_000, 6, 3, 60),
         ] {
-            let topic = TopicStretches {
+            let topic = TopicRanges {
                 replicas: 3,
                 ..topic(kind, &vec![missing; partitions])
             };
@@ -532,7 +538,7 @@ mod tests {
     #[test]
     fn a_disabled_log_cleaner_is_reported_and_forces_control_records() {
         let setup = Setup {
-            cleaner_obstacle: Some("the cleaner of broker 1 is off".to_owned()),
+            cleaner_blocker: Some("the cleaner of broker 1 is off".to_owned()),
             ..setup(Method::Append)
         };
         let cost = setup.topic(&topic(Kind::Holes, &[11_000_000; 6]));

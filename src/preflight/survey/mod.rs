@@ -6,12 +6,12 @@ pub(crate) mod acls;
 pub mod cost;
 mod defaults;
 pub mod distance;
+mod empty_ranges;
 mod error;
 mod restoration;
 pub(crate) mod samples;
 pub(crate) mod searches;
 pub mod state;
-mod stretches;
 pub(crate) mod topics;
 pub mod verdicts;
 
@@ -181,7 +181,7 @@ impl Connected {
 
     /// truemirror's authorized operations on the cluster, one bit each. Without an authorizer, all
     /// bits are set.
-    pub(crate) async fn rights(&self) -> Result<i32, SurveyError> {
+    pub(crate) async fn permissions(&self) -> Result<i32, SurveyError> {
         let cluster = describe_cluster(&self.any().await?, self.time_limit).await;
         let cluster = cluster.map_err(|error| self.refused(&error, "Describe"))?;
         Ok(cluster.cluster_authorized_operations)
@@ -243,7 +243,7 @@ impl MirrorClusters<'_> {
     }
 
     /// Describes what blocks a deletion or truncation, with the command that resolves it.
-    pub(crate) fn explain(&self, error: &removal::Obstacle) -> String {
+    pub(crate) fn explain(&self, error: &removal::RepairBlocker) -> String {
         error.message(BySide {
             source: &self.source.cluster,
             destination: &self.destination.cluster,

@@ -256,7 +256,7 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
     }
 
     let width = slice.end.saturating_sub(slice.start);
-    let whole = read.stretch(width);
+    let whole = read.fill_range(width);
     Sample {
         offsets: u64::try_from(width).unwrap_or(0),
         missing: whole.missing,

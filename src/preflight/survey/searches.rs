@@ -13,7 +13,7 @@ use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::scan::{has_hole, has_larger_batch};
 
-use super::stretches::{UncopiedLog, uncopied_logs};
+use super::empty_ranges::{UncopiedLog, uncopied_logs};
 use super::{Connected, MirrorClusters};
 
 const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -101,7 +101,7 @@ async fn search_log(source: &Connected, log: &UncopiedLog, search: Search) -> Op
 
     let has_gap = log
         .skipped
-        .is_some_and(|part| part.stretch.kind == Kind::Gap);
+        .is_some_and(|part| part.fill_range.kind == Kind::Gap);
     match search {
         Search::Hole if has_gap => Some(true),
         _ if log.range.is_empty() => Some(false),

@@ -14,7 +14,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::standing::{Standing, Tenure, TopicClaims, TopicObstacle};
+use truemirror_domain::standing::{MirrorTopicState, Standing, TopicBlocker, TopicClaims};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{OwnValues, differences};
@@ -99,7 +99,7 @@ pub(crate) enum TopicPlan {
 pub(crate) enum TakenBy {
     /// The mirror has copies under another prefix.
     OtherPrefix,
-    OtherMirror(TopicObstacle),
+    OtherMirror(TopicBlocker),
 }
 
 impl Topic {
@@ -245,7 +245,9 @@ pub(crate) async fn plan_topics(
         };
         // An earlier mirror of this run would record a new topic first.
         if let (None, Some(earlier)) = (&known, taken.get(&name)) {
-            claims.others.insert(Arc::clone(earlier), Tenure::Mirrored);
+            claims
+                .others
+                .insert(Arc::clone(earlier), MirrorTopicState::Mirrored);
         }
 
         let mut known = known.unwrap_or_default();
@@ -269,14 +271,14 @@ pub(crate) async fn plan_topics(
             Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(&name))))
         } else if known.desired != DesiredState::Mirroring {
             Some(TopicPlan::Leave(known.desired))
-        } else if let Standing::Refused(obstacle) = claims.standing() {
+        } else if let Standing::Refused(blocker) = claims.standing() {
             Some(TopicPlan::Taken {
-                reason: obstacle.in_words(&mirror, &name),
-                by: TakenBy::OtherMirror(obstacle),
+                reason: blocker.in_words(&mirror, &name),
+                by: TakenBy::OtherMirror(blocker),
             })
         } else if here.is_none()
             && pairing.is_none()
-            && clusters.states.defers(&mirror, &name, together)
+            && clusters.states.defers_new_topic(&mirror, &name, together)
         {
             Some(TopicPlan::Leave(DesiredState::Stopped))
         } else {

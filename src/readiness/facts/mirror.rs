@@ -29,7 +29,7 @@ use super::situation::{Measured, Pair, Setup, Situation};
 static UNMEASURED: Measured = Measured {
     observations: Observations::new(),
     jobs: None,
-    is_regular_look: false,
+    is_periodic_check: false,
     has_failed_acl_sync: false,
 };
 

@@ -51,7 +51,7 @@ pub struct Measured {
     pub jobs: Option<JobReads>,
     /// This is the coordinator's periodic search for new differences, so all groups that may differ
     /// are read.
-    pub is_regular_look: bool,
+    pub is_periodic_check: bool,
     /// The caller has just found that the ACL sync cannot work, even if no job has reported it.
     pub has_failed_acl_sync: bool,
 }

@@ -96,7 +96,7 @@ impl LossMeter<'_> {
         let deadline = Instant::now() + self.reading_timeout;
 
         let counts = stream::iter(pairs)
-            .map(async |pair| (self.count_behind_copy(&pair, deadline).await, pair));
+            .map(async |pair| (self.count_after_copy(&pair, deadline).await, pair));
         let mut counted: Vec<_> = counts.buffer_unordered(READ_AT_ONCE).collect().await;
 
         // There may not be time for all comparisons, so MIRRORING partitions come last.
@@ -143,7 +143,7 @@ impl LossMeter<'_> {
                     .unwrap_or_default(),
                 copy,
                 source: *source,
-                tail: source.behind(copy_end),
+                tail: source.range_after(copy_end),
             });
         }
         pairs
@@ -199,7 +199,7 @@ impl LossMeter<'_> {
         })
     }
 
-    async fn count_behind_copy(&self, pair: &LogPair, deadline: Instant) -> Uncopied {
+    async fn count_after_copy(&self, pair: &LogPair, deadline: Instant) -> Uncopied {
         if self.effort == Effort::Estimate {
             return Uncopied {
                 records: Count::up_to(pair.tail.end.saturating_sub(pair.tail.start)),
@@ -272,7 +272,7 @@ impl LossMeter<'_> {
         if is_confirmed || is_watched {
             Count::exactly(0)
         } else {
-            overlap.offsets_behind(0)
+            overlap.offsets_after(0)
         }
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Overlap {
 
 impl Overlap {
     /// The upper bound if both logs are only known to agree below `agreed_end`.
-    pub(super) fn offsets_behind(&self, agreed_end: i64) -> Count {
+    pub(super) fn offsets_after(&self, agreed_end: i64) -> Count {
         let offsets = self
             .end_offset
             .saturating_sub(agreed_end.max(self.starts.source));
@@ -57,13 +57,13 @@ impl Overlap {
         };
 
         for candidate in candidates {
-            if let Some(tombstones) = self.doubt_near_equal_record(candidate).await? {
+            if let Some(tombstones) = self.tombstones_near_equal_record(candidate).await? {
                 let missing_start = Count::up_to(missing_start.max(0));
-                let counts = [self.offsets_behind(candidate), tombstones, missing_start];
+                let counts = [self.offsets_after(candidate), tombstones, missing_start];
                 return Ok(counts.into_iter().sum());
             }
         }
-        Ok(self.offsets_behind(0))
+        Ok(self.offsets_after(0))
     }
 
     /// An upper bound while no turn is in progress, from the last offsets before `recorded_end`.
@@ -75,12 +75,12 @@ impl Overlap {
         recorded_end: i64,
     ) -> Result<Count, Unread> {
         let end = recorded_end.clamp(self.starts.source.min(self.end_offset), self.end_offset);
-        let in_front = self.count_before(end, ESTIMATED_OFFSETS, state).await?;
-        let in_front = Count {
+        let before_end = self.count_before(end, ESTIMATED_OFFSETS, state).await?;
+        let before_end = Count {
             least: 0,
-            ..in_front
+            ..before_end
         };
-        Ok([in_front, self.offsets_behind(end)].into_iter().sum())
+        Ok([before_end, self.offsets_after(end)].into_iter().sum())
     }
 
     /// Skips the full comparison if the last record is equal, which for this copy implies that all
@@ -89,7 +89,7 @@ impl Overlap {
         &self,
         state: PartitionState,
     ) -> Result<Count, Unread> {
-        match self.doubt_near_equal_record(self.end_offset).await? {
+        match self.tombstones_near_equal_record(self.end_offset).await? {
             Some(tombstones) => Ok(tombstones),
             None => self.count_unmatched(state).await,
         }
@@ -115,7 +115,7 @@ impl Overlap {
 
     /// `None` if the copy is missing the source's last record before `end`. Otherwise, the
     /// tombstones near that record that only the source has.
-    async fn doubt_near_equal_record(&self, end: i64) -> Result<Option<Count>, Unread> {
+    async fn tombstones_near_equal_record(&self, end: i64) -> Result<Option<Count>, Unread> {
         let common_start = self.starts.source.max(self.starts.destination);
         let mut matches = Matches::default();
         for window in WINDOWS {
@@ -189,15 +189,15 @@ impl Matches {
     fn count(&self, earlier_offsets: i64, state: PartitionState) -> Count {
         let earlier_are_equal =
             self.first_is_equal == Some(true) && state != PartitionState::Failed;
-        let in_doubt = if earlier_are_equal {
+        let uncertain = if earlier_are_equal {
             0
         } else {
             earlier_offsets
         };
-        let in_doubt = in_doubt.saturating_add(self.tombstones);
+        let uncertain = uncertain.saturating_add(self.tombstones);
         Count {
             least: self.unmatched,
-            most: Some(self.unmatched.saturating_add(in_doubt)),
+            most: Some(self.unmatched.saturating_add(uncertain)),
         }
     }
 }

@@ -37,9 +37,9 @@ use crate::rules::finish::leftovers::finished_limits;
 use crate::rules::finish::rescued::listed_rescue_topics;
 use crate::rules::foreign_writes::unexplained_records;
 use crate::rules::hidden_topics::names_to_probe;
-use crate::rules::mirror::{has_findings, why_unjudged};
+use crate::rules::mirror::{has_findings, why_not_evaluated};
+use crate::rules::permissions::needs_authorizer_settings;
 use crate::rules::processes::processes;
-use crate::rules::rights::needs_authorizer_settings;
 use crate::rules::standby_start::missing_first_offsets;
 use crate::rules::topics::{TopicSurvey, survey_topics};
 use crate::rules::wanted::{wanted_configs, wanted_deletions, wanted_rescue_topics};
@@ -86,7 +86,7 @@ impl<'r> DetailReader<'r> {
         if !has_findings(facts) {
             return (TopicSurvey::default(), details);
         }
-        if why_unjudged(facts).is_some() {
+        if why_not_evaluated(facts).is_some() {
             let conflicts = BySide::from_fn(|_| facts.conflicts.clone());
             read_logs(readers, facts, conflicts, &mut details).await;
             return (TopicSurvey::default(), details);

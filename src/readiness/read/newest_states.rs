@@ -50,7 +50,7 @@ impl Connections {
         if facts.listing.is_unknown() {
             return states.model().is_loaded();
         }
-        repeat_for(limit, || states.read_to_end(limit)).await
+        retry_for(limit, || states.read_to_end(limit)).await
     }
 
     async fn read_source_states(&self, facts: &ClusterFacts, limit: Duration) -> bool {
@@ -60,12 +60,12 @@ impl Connections {
         if self.process_states.is_none() {
             return pairing.link() != Link::Unreadable;
         }
-        repeat_for(limit, || pairing.read_to_end()).await
+        retry_for(limit, || pairing.read_to_end()).await
     }
 }
 
 /// Retries `attempt` until it succeeds. Returns false if `limit` expires first.
-async fn repeat_for<F: Future<Output = bool> + Send>(
+async fn retry_for<F: Future<Output = bool> + Send>(
     limit: Duration,
     attempt: impl Fn() -> F + Send + Sync,
 ) -> bool {

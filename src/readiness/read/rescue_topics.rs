@@ -10,7 +10,7 @@ use truemirror_domain::seen::{Readings, Unread};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::applications::application_of;
 use truemirror_domain::topics::rescue::JOURNAL_TOPIC;
-use truemirror_rescue::replay::{Journal, NamedCluster, Reach, are_computed_again};
+use truemirror_rescue::replay::{Journal, NamedCluster, ReadUpTo, are_produced_again};
 
 use super::connections::Readers;
 use crate::facts::details::{ReplayState, RescuedRecords};
@@ -42,7 +42,7 @@ pub(super) async fn read_rescue_topics(
     let mut journal = Journal::default();
     for side in Side::BOTH {
         if facts.cluster(side).topic_id(JOURNAL_TOPIC).is_some() {
-            timeout(time_limit, journal.read_at(&sites[side], Reach::Decided))
+            timeout(time_limit, journal.read_at(&sites[side], ReadUpTo::Decided))
                 .await
                 .ok();
         }
@@ -112,7 +112,7 @@ impl Replays<'_> {
         }
         let sampling = timeout_at(
             self.sampling_deadline,
-            are_computed_again(&saved, &active, &self.journal),
+            are_produced_again(&saved, &active, &self.journal),
         );
         sampling
             .await

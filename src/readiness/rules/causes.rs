@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::side::BySide;
-use truemirror_domain::standing::TopicObstacle;
+use truemirror_domain::standing::TopicBlocker;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::ending::is_gone;
@@ -33,7 +33,7 @@ pub(crate) enum UnreadyCause {
     /// The FAILED partitions wait for a repair that needs no operator.
     Repairing,
     /// Another mirror is mirroring the topic, or has stopped it so that clients can use it.
-    Refused(TopicObstacle),
+    Refused(TopicBlocker),
     /// It is not known which cluster of the pair has the original.
     NoActiveCluster,
     /// The topic is gone from the source, and nothing shows that it was an ordinary deletion.
@@ -85,8 +85,13 @@ pub(crate) enum PlannedRole {
 }
 
 impl PlannedRole {
-    pub(crate) fn of(act: Act, direction: Direction, phase: Phase, mirror_leads: bool) -> Self {
-        let may_belong_to_source = direction == Direction::Open && phase == Phase::New;
+    pub(crate) fn of(
+        act: Act,
+        direction: Direction,
+        phase: MirrorPhase,
+        mirror_leads: bool,
+    ) -> Self {
+        let may_belong_to_source = direction == Direction::Open && phase == MirrorPhase::New;
         match act {
             Act::Copy | Act::Claim | Act::Wait(WaitCause::OldView) => Self::Moves,
             // A topic that may be active on the source must not be reported as ready.
@@ -212,7 +217,7 @@ impl TopicFacts<'_> {
             && value
                 .divergence
                 .is_some_and(|divergence| divergence.offset < 0);
-        let cause = if is_repaired || reason.is_repaired_unaided() {
+        let cause = if is_repaired || reason.is_repaired_automatically() {
             UnreadyCause::Repairing
         } else {
             UnreadyCause::Failed(reason.code_name().map(str::to_owned))
@@ -484,7 +489,7 @@ mod tests {
         ];
         for (act, direction, leads, expected) in cases {
             assert_eq!(
-                PlannedRole::of(act, direction, Phase::New, leads),
+                PlannedRole::of(act, direction, MirrorPhase::New, leads),
                 expected,
                 "{act:?}"
             );

@@ -9,14 +9,14 @@ use truemirror_domain::topics::desired::another_source;
 use truemirror_inventory::ClusterFacts;
 
 use crate::facts::mirror::MirrorFacts;
-use crate::verdict::Severity::{Note, Obstacle, Task};
+use crate::verdict::Severity::{ActionNeeded, Blocker, Note};
 use crate::verdict::{Finding, Verdict};
 
 pub(crate) fn changed_prefix(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let listing = facts.source.listing.value()?;
     let prefix = &facts.setup.mirror.topics.filter.prefix;
     let text = facts.states.other_prefix(facts.mirror, prefix, listing)?;
-    let finding = Finding::new(Obstacle, Code::PrefixChanged, text, KEEP_PREFIX);
+    let finding = Finding::new(Blocker, Code::PrefixChanged, text, KEEP_PREFIX);
     Some(finding)
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Ve
         let id = facts.source.cluster_id.clone().unwrap_or_default();
         let remedy = format!("{} = \"{id}\"", accept_new_cluster(facts.source.name()));
         findings.push(Finding::new(
-            Obstacle,
+            Blocker,
             Code::OtherSourceCluster,
             text,
             remedy,
@@ -60,10 +60,10 @@ pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Ve
     } else {
         format!("bring {source} back online")
     };
-    findings.extend(unanswered(facts, facts.source, remedy));
+    findings.extend(unreachable_finding(facts, facts.source, remedy));
 
     let remedy = format!("bring {destination} back online; until then, {source} has no standby");
-    findings.extend(unanswered(facts, facts.destination, remedy));
+    findings.extend(unreachable_finding(facts, facts.destination, remedy));
 
     findings.extend(
         Side::BOTH
@@ -74,7 +74,11 @@ pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Ve
 }
 
 /// The finding about a cluster that has not responded. Only one of a pair's two verdicts gets it.
-fn unanswered(facts: &MirrorFacts<'_>, cluster: &ClusterFacts, remedy: String) -> Option<Finding> {
+fn unreachable_finding(
+    facts: &MirrorFacts<'_>,
+    cluster: &ClusterFacts,
+    remedy: String,
+) -> Option<Finding> {
     let Seen::Unknown(error) = &cluster.contact else {
         return None;
     };
@@ -83,7 +87,7 @@ fn unanswered(facts: &MirrorFacts<'_>, cluster: &ClusterFacts, remedy: String) -
     if cluster.is_replaced {
         let text = format!("the address of {name} leads to a different cluster: {error}");
         let finding = Finding::new(
-            Obstacle,
+            Blocker,
             Code::OtherSourceCluster,
             text,
             accept_new_cluster(name),
@@ -100,7 +104,7 @@ fn unanswered(facts: &MirrorFacts<'_>, cluster: &ClusterFacts, remedy: String) -
     } else {
         (format!("{name} is unreachable\n{error}"), remedy)
     };
-    let finding = Finding::new(Obstacle, Code::ClusterSilent, text, remedy);
+    let finding = Finding::new(Blocker, Code::ClusterSilent, text, remedy);
     facts.leads().then_some(finding)
 }
 
@@ -117,7 +121,7 @@ pub(crate) fn unreachable_after_move(facts: &MirrorFacts<'_>, side: Side) -> Opt
             Note,
             "whether it has received late writes or still has consumers",
         ),
-        Side::Destination => (Task, "whether the moved topics need attention"),
+        Side::Destination => (ActionNeeded, "whether the moved topics need attention"),
     };
     let text = format!("{name} is unreachable, so truemirror cannot tell {subject}");
     let remedy = format!("if {name} still exists, make it reachable");

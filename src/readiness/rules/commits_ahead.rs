@@ -9,7 +9,7 @@ use std::sync::Arc;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
 
-use super::shortfall::unsettled_results;
+use super::missing_records::unsettled_results;
 use super::words::{describe_command, dismissal, in_words};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
@@ -70,5 +70,5 @@ fn after_failover(facts: &MirrorFacts<'_>, topics: Vec<Arc<str>>) -> Option<Find
          {}",
         dismissal(facts, &topics)
     );
-    Some(Finding::new(Severity::Task, Code::CommitsAhead, text, remedy).about(topics))
+    Some(Finding::new(Severity::ActionNeeded, Code::CommitsAhead, text, remedy).about(topics))
 }

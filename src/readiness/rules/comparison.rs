@@ -3,7 +3,8 @@
 //! reported. `differences` turns the result into findings.
 
 use truemirror_domain::comparison::{
-    Comparison, CopyLog, Difference, OriginalLog, PartitionFacts, Replicas, partition_differences,
+    ClusterComparison, ClusterDifference, CopyLog, OriginalLog, PartitionFacts, Replicas,
+    partition_differences,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::differences::{Area, DifferenceKind};
@@ -24,7 +25,10 @@ const LOGS: Check = Check {
 };
 
 /// The differences between the partitions that both clusters list for these topics.
-pub(crate) fn log_differences(facts: &MirrorFacts<'_>, topics: &TopicNames) -> Vec<Difference> {
+pub(crate) fn log_differences(
+    facts: &MirrorFacts<'_>,
+    topics: &TopicNames,
+) -> Vec<ClusterDifference> {
     let mut found = Vec::new();
     for topic in topics {
         let Some((original, copy)) = facts
@@ -54,9 +58,9 @@ pub(crate) fn compare_clusters(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
     topics: TopicNames,
-    mut of_logs: Vec<Difference>,
+    mut of_logs: Vec<ClusterDifference>,
     unchecked: &mut Unchecked,
-) -> Comparison {
+) -> ClusterComparison {
     let unread_logs = facts
         .details
         .copies
@@ -73,10 +77,10 @@ pub(crate) fn compare_clusters(
         late_start.is_none_or(|(name, _)| !facts.may_have_been_writable(&name.topic))
     });
 
-    let mut comparison = Comparison {
+    let mut comparison = ClusterComparison {
         topics,
         differences: of_logs,
-        ..Comparison::default()
+        ..ClusterComparison::default()
     };
     let has_source = facts.source.listing.is_known();
     if has_source {
@@ -99,7 +103,7 @@ pub(crate) fn compare_clusters(
         None => comparison.unread.extend([Area::Jobs]),
     }
 
-    let Comparison {
+    let ClusterComparison {
         topics,
         differences,
         ..

@@ -14,7 +14,7 @@ const REMEDY: &str = "wait. If this persists, run this on the truemirror host: t
 /// unknown for both mirrors, although only one verdict has the finding.
 pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
     let mut findings = inspections.iter().flat_map(|one| &one.verdict.findings);
-    let doubt = if !unread.is_empty() {
+    let uncertainty = if !unread.is_empty() {
         Loss::unknown(Unknown::StatesUnread)
     } else if findings.any(Finding::leaves_topics_out) {
         Loss::unknown(Unknown::TopicsLeftOut)
@@ -25,7 +25,7 @@ pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Ver
     let mut verdicts = Vec::new();
     for Inspection { mut verdict, loss } in inspections {
         if let Some(loss) = loss {
-            verdict.set_loss([loss, doubt].into_iter().sum());
+            verdict.set_loss([loss, uncertainty].into_iter().sum());
         }
         add_unread_states(&mut verdict, unread);
         verdicts.push(verdict);
@@ -86,7 +86,7 @@ fn add_unread_states(verdict: &mut Verdict, unread: &[Side]) {
 fn finding_about(verdict: &Verdict, side: Side) -> Finding {
     let has_its_records = verdict.is_local == (side == Side::Destination);
     let (severity, cluster) = if has_its_records {
-        (Severity::Obstacle, &verdict.destination.name)
+        (Severity::Blocker, &verdict.destination.name)
     } else {
         (Severity::Note, &verdict.source.name)
     };

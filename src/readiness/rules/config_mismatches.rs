@@ -69,7 +69,15 @@ fn mismatch_finding(
         topic_command(facts, "recover", &topics)
     ));
 
-    Some(Finding::new(Severity::Task, code, text.join("\n"), remedy.join("\n")).about(topics))
+    Some(
+        Finding::new(
+            Severity::ActionNeeded,
+            code,
+            text.join("\n"),
+            remedy.join("\n"),
+        )
+        .about(topics),
+    )
 }
 
 /// One command sets all values, so that a retention limit never applies without its cleanup policy.

@@ -64,7 +64,7 @@ pub(crate) fn conflict_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
             .choice(|mirror| pairing.start_step(mirror, for_command(&topics)))
             .join("\n"),
     };
-    Some(Finding::new(Severity::Obstacle, Code::Conflict, text, remedy).about(topics))
+    Some(Finding::new(Severity::Blocker, Code::Conflict, text, remedy).about(topics))
 }
 
 fn describe_site(facts: &MirrorFacts<'_>, side: Side, command: String) -> String {

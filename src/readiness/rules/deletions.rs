@@ -30,7 +30,7 @@ impl Deletion {
     }
 
     /// Why no command is offered for the topics on `cluster`.
-    pub(crate) fn words_of_loss(records: Option<u64>, cluster: &str) -> String {
+    pub(crate) fn describe_loss(records: Option<u64>, cluster: &str) -> String {
         match records {
             Some(1) => format!("1 record may exist only on {cluster}"),
             Some(records) => format!("up to {records} records exist only on {cluster}"),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::Scope;
-use truemirror_domain::comparison::{Comparison, Reported};
+use truemirror_domain::comparison::{ClusterComparison, Reported};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::differences::{
@@ -23,13 +23,13 @@ use super::skips::{Skip, accept_step, rewind_step};
 use super::words::{describe_command, group_list, in_words, topic_command, topics_of};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
-use crate::verdict::Severity::{Note, Obstacle, Task, Wait};
+use crate::verdict::Severity::{ActionNeeded, Blocker, Note, Wait};
 use crate::verdict::{Finding, Severity};
 
 const EXCLUDE: &str = "if the group will never move, add it to mirror.groups.exclude";
 
 /// The reported differences of one kind.
-struct Alike<'c> {
+struct DifferencesOfKind<'c> {
     kind: Kind,
     severity: Severity,
     example: (&'c Subject, Reported<'c>),
@@ -39,7 +39,7 @@ struct Alike<'c> {
 
 pub(crate) fn difference_findings(
     facts: &MirrorFacts<'_>,
-    comparison: &Comparison,
+    comparison: &ClusterComparison,
     noted: &NotedDifferences,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -58,7 +58,7 @@ pub(crate) fn difference_findings(
             .filter(|_| subject.kind == Kind::JobFailed);
         let alike = by_kind
             .entry((subject.kind, job, severity))
-            .or_insert_with(|| Alike {
+            .or_insert_with(|| DifferencesOfKind {
                 kind: subject.kind,
                 severity,
                 example: (subject, reported),
@@ -100,14 +100,14 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         Kind::NoLeader | Kind::GroupOnStandby | Kind::OffsetMissing if !is_lasting => Wait,
         Kind::LogBehind => Wait,
         Kind::JobFailed if is_retried_by_switch(subject) && !facts.active_at_source.is_empty() => {
-            Obstacle
+            Blocker
         }
-        Kind::OffsetAhead if facts.has_prefix() => Task,
+        Kind::OffsetAhead if facts.has_prefix() => ActionNeeded,
         Kind::UnmirroredInput if is_excluded(facts, name) => Note,
         Kind::BatchLimit => Note,
 
         Kind::NoLeader
-        | Kind::LeaderSilent
+        | Kind::LeaderUnresponsive
         | Kind::Unreplicated
         | Kind::OpenTransaction
         | Kind::LogAhead
@@ -116,7 +116,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         | Kind::OffsetAhead
         | Kind::GroupsHidden
         | Kind::FinalConfigs
-        | Kind::TopicFailed => Obstacle,
+        | Kind::TopicFailed => Blocker,
         Kind::LogStartsLate
         | Kind::ReplicasOutOfSync
         | Kind::GroupOnBoth
@@ -125,7 +125,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         | Kind::Acl
         | Kind::JobFailed
         | Kind::ProducerIds
-        | Kind::UnmirroredInput => Task,
+        | Kind::UnmirroredInput => ActionNeeded,
     }
 }
 
@@ -140,7 +140,7 @@ fn is_excluded(facts: &MirrorFacts<'_>, topic: &str) -> bool {
     filter.exclude.matches(topic)
 }
 
-fn text_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>) -> String {
+fn text_of(facts: &MirrorFacts<'_>, alike: &DifferencesOfKind<'_>) -> String {
     let BySide {
         source,
         destination,
@@ -156,7 +156,7 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>) -> String {
     let (subject, example) = alike.example;
 
     let fact = match alike.kind {
-        Kind::NoLeader | Kind::LeaderSilent => {
+        Kind::NoLeader | Kind::LeaderUnresponsive => {
             format!("partitions of {topics} are unavailable")
         }
         Kind::Unreplicated => format!(
@@ -234,7 +234,11 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>) -> String {
     }
 }
 
-fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison) -> String {
+fn remedy_of(
+    facts: &MirrorFacts<'_>,
+    alike: &DifferencesOfKind<'_>,
+    comparison: &ClusterComparison,
+) -> String {
     let kind = alike.kind;
     let BySide {
         source,
@@ -249,7 +253,7 @@ fn remedy_of(facts: &MirrorFacts<'_>, alike: &Alike<'_>, comparison: &Comparison
     }
 
     match kind {
-        Kind::NoLeader | Kind::LeaderSilent => leader_remedy(facts, &alike.topics),
+        Kind::NoLeader | Kind::LeaderUnresponsive => leader_remedy(facts, &alike.topics),
         Kind::OpenTransaction => format!(
             "end the transaction. For the command that aborts it, run: {}",
             describe_command(facts)
@@ -355,7 +359,7 @@ fn group_grants(facts: &MirrorFacts<'_>) -> String {
     )
 }
 
-fn skips_of(alike: &Alike<'_>, comparison: &Comparison) -> Vec<Skip> {
+fn skips_of(alike: &DifferencesOfKind<'_>, comparison: &ClusterComparison) -> Vec<Skip> {
     let skips = comparison.differences.iter().filter_map(|one| {
         let (partition, offsets) = one.offsets_of(Kind::OffsetAhead)?;
         let group = Arc::clone(alike.names.get(one.subject.name.as_ref()?)?);
@@ -379,7 +383,7 @@ pub(crate) fn is_failure_of(subject: &Subject, job: JobName) -> bool {
 
 const fn code_of(kind: Kind) -> Code {
     match kind {
-        Kind::NoLeader | Kind::LeaderSilent => Code::NoLeader,
+        Kind::NoLeader | Kind::LeaderUnresponsive => Code::NoLeader,
         Kind::Unreplicated => Code::Unreplicated,
         Kind::LogStartsLate | Kind::LogBehind | Kind::LogAhead | Kind::OpenTransaction => {
             Code::LogDiffers

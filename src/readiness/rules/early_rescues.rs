@@ -41,7 +41,7 @@ pub(crate) fn early_rescue_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     rescues.retain(|_, rescue| is_undecided(facts, rescue) && waiting.contains_key(&rescue.topic));
     let (incomplete, complete) = rescues
         .into_iter()
-        .partition(|(_, rescue)| rescue.obstacle.is_some());
+        .partition(|(_, rescue)| rescue.blocker.is_some());
 
     incomplete_rescues(facts, &incomplete)
         .into_iter()
@@ -62,11 +62,11 @@ fn incomplete_rescues(facts: &MirrorFacts<'_>, rescues: &EarlyRescues) -> Option
         in_words(&topics),
         facts.destination.name(),
         first.topic,
-        first.obstacle.as_ref()?
+        first.blocker.as_ref()?
     );
     let remedy = "decide on the repair now, as described under [partition-failed]; an approved \
                   repair rescues all remaining records";
-    Some(Finding::new(Severity::Task, Code::RescueIncomplete, text, remedy).about(topics))
+    Some(Finding::new(Severity::ActionNeeded, Code::RescueIncomplete, text, remedy).about(topics))
 }
 
 fn complete_rescues(facts: &MirrorFacts<'_>, rescues: &EarlyRescues) -> Option<Finding> {

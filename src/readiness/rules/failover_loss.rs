@@ -38,7 +38,7 @@ pub(crate) fn failover_loss(
 
 fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
     if facts.source.listing.is_unknown() {
-        return loss_of_silent_source(facts, moving);
+        return loss_with_unreachable_source(facts, moving);
     }
     // The other site's state topic says which topics its mirror must copy.
     if !facts.is_local && !facts.states.is_loaded() {
@@ -73,10 +73,10 @@ fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
 
 /// The records of an unreachable source cannot be counted, but the mirroring processes still know
 /// the age of the copies.
-fn loss_of_silent_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -> Loss {
+fn loss_with_unreachable_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -> Loss {
     // A mirror that has never run does not even know the topics of its source.
     if moving.is_empty() {
-        return Loss::unknown(Unknown::SourceSilent);
+        return Loss::unknown(Unknown::SourceUnresponsive);
     }
 
     // The last listing of the source can have partitions whose copies do not exist yet.
@@ -88,18 +88,18 @@ fn loss_of_silent_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -
         is_due && copies < listed.partitions.len()
     };
     if last_listed.topics.iter().any(is_uncopied) {
-        return Loss::unknown(Unknown::SourceSilent);
+        return Loss::unknown(Unknown::SourceUnresponsive);
     }
 
     let of_copies = sum_over(
         moving,
         facts.destination,
-        Unknown::SourceSilent,
+        Unknown::SourceUnresponsive,
         |partition| {
             Loss::new(
                 Count::UNKNOWN,
                 age_of(facts, partition),
-                Unknown::SourceSilent,
+                Unknown::SourceUnresponsive,
             )
         },
     );

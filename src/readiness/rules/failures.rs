@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::reasons::{Code, Label, Reason, RepairObstacle};
+use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason};
 use truemirror_wire::reason_text;
 
 use super::processes::{has_no_process, run_step};
 use super::words::{describe_command, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
-use crate::verdict::Severity::Obstacle;
+use crate::verdict::Severity::Blocker;
 
 pub(crate) fn repair_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
     let text = format!(
@@ -29,7 +29,7 @@ pub(crate) fn repair_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Fi
              it, run: {describe}"
         )
     };
-    Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+    Finding::new(Blocker, Code::PartitionFailed, text, remedy)
 }
 
 /// The finding for topics that truemirror cannot create or configure on the destination. It retries
@@ -74,9 +74,9 @@ pub(crate) fn failure_finding(
         topic_command(facts, "failover", topics)
     );
 
-    let (cause, remedy) = match (reason.code(), reason.obstacle.as_deref()) {
-        (_, Some(RepairObstacle::Waits(obstacle))) => (
-            format!("{}\nthe repair is blocked: {obstacle}", reason.facts),
+    let (cause, remedy) = match (reason.code(), reason.blocker.as_deref()) {
+        (_, Some(BlockedRepair::Waits(blocker))) => (
+            format!("{}\nthe repair is blocked: {blocker}", reason.facts),
             "if this persists, fix the cause; the repair then continues automatically".to_owned(),
         ),
         (Some(Code::RepairGivenUp), _) if facts.pairing.is_some() || is_in_production => (
@@ -116,5 +116,5 @@ pub(crate) fn failure_finding(
          {partition} is FAILED: {cause}",
         in_words(topics)
     );
-    Finding::new(Obstacle, Code::PartitionFailed, text, remedy)
+    Finding::new(Blocker, Code::PartitionFailed, text, remedy)
 }

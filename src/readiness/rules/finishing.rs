@@ -38,5 +38,10 @@ pub(crate) fn running_finish(facts: &MirrorFacts<'_>) -> Option<Finding> {
         sites.first()?
     );
     let remedy = "keep truemirror running there, and do not delete the state topics yet";
-    Some(Finding::new(Severity::Task, Code::FinishRuns, text, remedy))
+    Some(Finding::new(
+        Severity::ActionNeeded,
+        Code::FinishRuns,
+        text,
+        remedy,
+    ))
 }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Unread;
 use truemirror_domain::side::BySide;
@@ -17,7 +17,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
 /// The maximum number of logs that one report reads.
-const MOST_READS: usize = 8;
+const MAX_READS: usize = 8;
 
 const FOREIGN_WRITES: Check = Check {
     severity: Severity::Wait,
@@ -28,7 +28,7 @@ const FOREIGN_WRITES: Check = Check {
 /// first offset beyond the source's end.
 pub(crate) fn unexplained_records(
     facts: &MirrorFacts<'_>,
-    of_logs: &[Difference],
+    of_logs: &[ClusterDifference],
 ) -> Vec<(TopicPartition, i64)> {
     let mut records: Vec<_> = of_logs
         .iter()
@@ -41,13 +41,13 @@ pub(crate) fn unexplained_records(
         .collect();
 
     records.dedup_by_key(|(name, _)| Arc::clone(&name.topic));
-    records.truncate(MOST_READS);
+    records.truncate(MAX_READS);
     records
 }
 
 pub(crate) fn foreign_write_findings(
     facts: &MirrorFacts<'_>,
-    of_logs: &[Difference],
+    of_logs: &[ClusterDifference],
     unchecked: &mut Unchecked,
 ) -> Vec<Finding> {
     let records = unexplained_records(facts, of_logs).into_iter();
@@ -79,6 +79,6 @@ fn foreign_write_at(
     let remedy = format!(
         "move this producer to {source}; on_divergence determines what happens to its records"
     );
-    let finding = Finding::new(Severity::Obstacle, Code::ForeignWriter, text, remedy);
+    let finding = Finding::new(Severity::Blocker, Code::ForeignWriter, text, remedy);
     Ok(Some(finding.about([&partition.topic])))
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use truemirror_config::Scope;
 use truemirror_coordinator::{MigratingPair, PairRecords};
-use truemirror_domain::comparison::{Comparison, Difference, OffsetFacts, offset_difference};
+use truemirror_domain::comparison::{
+    ClusterComparison, ClusterDifference, OffsetFacts, offset_difference,
+};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Unread;
 use truemirror_domain::side::{BySide, Side};
@@ -79,7 +81,7 @@ pub(crate) fn group_scopes_to_probe(
 pub(crate) fn compare_groups(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
-    comparison: &mut Comparison,
+    comparison: &mut ClusterComparison,
     unchecked: &mut Unchecked,
 ) {
     if comparison.topics.is_empty() || (facts.is_local && !facts.setup.mirror.groups.sync) {
@@ -125,7 +127,7 @@ pub(crate) fn compare_groups(
     }
 }
 
-fn hidden_groups(facts: &MirrorFacts<'_>) -> Result<Option<Difference>, Unread> {
+fn hidden_groups(facts: &MirrorFacts<'_>) -> Result<Option<ClusterDifference>, Unread> {
     let hidden = facts
         .details
         .hidden_groups
@@ -134,7 +136,7 @@ fn hidden_groups(facts: &MirrorFacts<'_>) -> Result<Option<Difference>, Unread> 
 
     Ok(hidden.map(|_| {
         let detail = "their offsets are not synced, so they may skip records after a move";
-        Difference::named(
+        ClusterDifference::named(
             DifferenceKind::GroupsHidden,
             None,
             JobName::Groups.name(),
@@ -149,7 +151,7 @@ fn compare_group(
     group: &Arc<str>,
     topics: &TopicNames,
     migrating_pair: Option<&MigratingPair<'_>>,
-) -> Result<Vec<Difference>, Unread> {
+) -> Result<Vec<ClusterDifference>, Unread> {
     let source = facts.details.groups.source.require(group)?;
     let consumed: Vec<_> = source
         .offsets
@@ -171,7 +173,7 @@ fn compare_group(
         .collect();
 
     for (partition, on_source) in source
-        .commits()
+        .committed_offsets()
         .filter(|(name, _)| topics.contains(&name.topic))
     {
         // The comparison of the partitions reports a log that could not be read.
@@ -193,13 +195,13 @@ fn compare_group(
         let is_own = |offset| {
             facts
                 .states
-                .is_own_commit(facts.mirror, group, &partition, offset)
+                .is_own_offset(facts.mirror, group, &partition, offset)
         };
         let offset = OffsetFacts {
             group: Arc::clone(group),
             on_source,
             on_destination,
-            is_own_commit: on_destination.is_some_and(is_own),
+            is_own_offset: on_destination.is_some_and(is_own),
             has_members: BySide {
                 source: source.readers_of(&partition.topic).is_some(),
                 destination: destination.active.is_some(),
@@ -220,7 +222,7 @@ fn members_on_both(
     group: &str,
     topic: &Arc<str>,
     states: BySide<&GroupState>,
-) -> Option<Difference> {
+) -> Option<ClusterDifference> {
     if facts.has_prefix() {
         return None;
     }
@@ -233,14 +235,14 @@ fn members_on_both(
         facts.destination.name()
     );
     Some(
-        Difference::named(DifferenceKind::GroupOnBoth, Some(topic), group, detail)
+        ClusterDifference::named(DifferenceKind::GroupOnBoth, Some(topic), group, detail)
             .with_known_cause(),
     )
 }
 
 /// The unmirrored topics that the groups of the `moving` topics also consume. This does not apply
 /// with a topic prefix, where applications do not move as a whole.
-fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Difference> {
+fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<ClusterDifference> {
     if facts.has_prefix() {
         return Vec::new();
     }
@@ -267,7 +269,7 @@ fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Differ
     unmirrored
         .map(|(topic, group)| {
             let detail = format!("group {} reads {topic}", in_prose(group));
-            Difference::named(DifferenceKind::UnmirroredInput, None, topic, detail)
+            ClusterDifference::named(DifferenceKind::UnmirroredInput, None, topic, detail)
                 .with_known_cause()
         })
         .collect()
@@ -285,7 +287,10 @@ fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
 }
 
 /// The note about `mirror.groups.sync = false`.
-pub(crate) fn unsynced_groups(facts: &MirrorFacts<'_>, comparison: &Comparison) -> Option<Finding> {
+pub(crate) fn unsynced_groups(
+    facts: &MirrorFacts<'_>,
+    comparison: &ClusterComparison,
+) -> Option<Finding> {
     let is_off = facts.is_local && !facts.setup.mirror.groups.sync;
     if !is_off || comparison.topics.is_empty() || facts.source.listing.is_unknown() {
         return None;

@@ -18,13 +18,13 @@ use super::probes::{PatternProbes, named_topics, pattern_probes};
 use super::words::{TOPICS_IN_COMMAND, in_words};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
-use crate::verdict::Severity::{Note, Obstacle, Wait};
+use crate::verdict::Severity::{Blocker, Note, Wait};
 
 /// The maximum number of patterns named in one message.
 const PATTERNS_IN_SENTENCE: usize = 5;
 
 /// The source's response for each name. Names without a response have no entry.
-type Answers = BTreeMap<Arc<str>, Visibility>;
+type VisibilityByName = BTreeMap<Arc<str>, Visibility>;
 
 /// Whether the source has an authorizer, with its ACLs if truemirror may read them.
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ enum Authorizer<'a> {
 
 /// Why a pattern may match topics that truemirror does not see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Doubt {
+enum Uncertainty {
     NamesHidden,
     Unanswered,
     AclsUnknown,
@@ -158,7 +158,7 @@ fn hidden_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Findin
     });
     Some(Finding {
         grantee: tools.grantee(),
-        ..Finding::new(Obstacle, Code::TopicHidden, text, remedy).about(topics)
+        ..Finding::new(Blocker, Code::TopicHidden, text, remedy).about(topics)
     })
 }
 
@@ -201,29 +201,36 @@ fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<
 fn pattern_findings(
     facts: &MirrorFacts<'_>,
     patterns: &[PatternProbes<'_>],
-    answers: &Answers,
+    answers: &VisibilityByName,
     authorizer: Authorizer<'_>,
 ) -> Vec<Finding> {
-    let mut by_doubt: BTreeMap<Doubt, Vec<&str>> = BTreeMap::new();
+    let mut by_uncertainty: BTreeMap<Uncertainty, Vec<&str>> = BTreeMap::new();
     for probes in patterns {
-        if let Some(doubt) = doubt_about(probes, answers, authorizer) {
-            by_doubt.entry(doubt).or_default().push(probes.pattern);
+        if let Some(uncertainty) = uncertainty_about(probes, answers, authorizer) {
+            by_uncertainty
+                .entry(uncertainty)
+                .or_default()
+                .push(probes.pattern);
         }
     }
 
-    by_doubt
+    by_uncertainty
         .into_iter()
-        .map(|(doubt, patterns)| pattern_finding(facts, doubt, &patterns))
+        .map(|(uncertainty, patterns)| pattern_finding(facts, uncertainty, &patterns))
         .collect()
 }
 
-fn pattern_finding(facts: &MirrorFacts<'_>, doubt: Doubt, patterns: &[&str]) -> Finding {
+fn pattern_finding(
+    facts: &MirrorFacts<'_>,
+    uncertainty: Uncertainty,
+    patterns: &[&str],
+) -> Finding {
     const BY_HAND: &str = "compare the topic lists of both clusters manually";
 
     let source = facts.source.name();
     let tools = &facts.source.tools;
-    let (cause, remedy, grantee) = match doubt {
-        Doubt::NamesHidden => (
+    let (cause, remedy, grantee) = match uncertainty {
+        Uncertainty::NamesHidden => (
             "truemirror is not authorized to describe all matching topics",
             format!(
                 "{BY_HAND}, or exclude the hidden topics, or remove any deny ACL and grant the \
@@ -232,17 +239,17 @@ fn pattern_finding(facts: &MirrorFacts<'_>, doubt: Doubt, patterns: &[&str]) -> 
             ),
             tools.grantee(),
         ),
-        Doubt::Unanswered => (
+        Uncertainty::Unanswered => (
             "the cluster did not respond for all matching names",
             "run the command again".to_owned(),
             None,
         ),
-        Doubt::AclsUnknown if tools.has_iam() => (
+        Uncertainty::AclsUnknown if tools.has_iam() => (
             "an IAM policy may deny access to individual topics",
             BY_HAND.to_owned(),
             None,
         ),
-        Doubt::AclsUnknown => (
+        Uncertainty::AclsUnknown => (
             "its ACLs cannot be listed",
             format!(
                 "{BY_HAND}, or {}",
@@ -291,22 +298,22 @@ fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
 }
 
 /// `None` if truemirror is certain to see all topics that match the pattern.
-fn doubt_about(
+fn uncertainty_about(
     probes: &PatternProbes<'_>,
-    answers: &Answers,
+    answers: &VisibilityByName,
     authorizer: Authorizer<'_>,
-) -> Option<Doubt> {
+) -> Option<Uncertainty> {
     let has_answer = |wanted: Option<Visibility>| {
         let mut names = probes.names.iter();
         names.any(|name| answers.get(name).copied() == wanted)
     };
 
     if has_answer(Some(Visibility::Hidden)) {
-        Some(Doubt::NamesHidden)
+        Some(Uncertainty::NamesHidden)
     } else if has_answer(None) {
-        Some(Doubt::Unanswered)
+        Some(Uncertainty::Unanswered)
     } else if probes.is_open && matches!(authorizer, Authorizer::Unknown) {
-        Some(Doubt::AclsUnknown)
+        Some(Uncertainty::AclsUnknown)
     } else {
         None
     }
@@ -327,18 +334,18 @@ mod tests {
         for (second_answer, authorizer, is_open, wanted) in [
             (Some(Visible), shown, true, None),
             (Some(Visible), unknown, false, None),
-            (Some(Visible), unknown, true, Some(Doubt::AclsUnknown)),
-            (Some(Hidden), unknown, true, Some(Doubt::NamesHidden)),
-            (None, shown, true, Some(Doubt::Unanswered)),
+            (Some(Visible), unknown, true, Some(Uncertainty::AclsUnknown)),
+            (Some(Hidden), unknown, true, Some(Uncertainty::NamesHidden)),
+            (None, shown, true, Some(Uncertainty::Unanswered)),
         ] {
             let probes = PatternProbes {
                 pattern: "t.*",
                 names: ["t1".into(), "t2".into()].into(),
                 is_open,
             };
-            let mut answers = Answers::from([("t1".into(), Visible)]);
+            let mut answers = VisibilityByName::from([("t1".into(), Visible)]);
             answers.extend(second_answer.map(|answer| ("t2".into(), answer)));
-            assert_eq!(doubt_about(&probes, &answers, authorizer), wanted);
+            assert_eq!(uncertainty_about(&probes, &answers, authorizer), wanted);
         }
     }
 }

@@ -17,7 +17,7 @@ use super::last_command::utc_time;
 use super::words::{TOPICS_IN_COMMAND, group_list, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
-use crate::verdict::Severity::{Note, Task};
+use crate::verdict::Severity::{ActionNeeded, Note};
 
 /// The maximum number of lines in the list of topics.
 const LISTED_LINES: usize = 50;
@@ -179,7 +179,7 @@ impl KeptTopics {
         Some(facts.destination.tools.delete_topics(&names, *clearance))
     }
 
-    fn ways_back(&self, facts: &MirrorFacts<'_>) -> Vec<String> {
+    fn undo_steps(&self, facts: &MirrorFacts<'_>) -> Vec<String> {
         let destination = facts.destination.name();
         let mirror = facts.mirror;
         let ways = [
@@ -220,7 +220,7 @@ pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     );
     let cleanup = kept.cleanup_command(facts);
     let mut steps = vec!["nothing is required".to_owned()];
-    steps.extend(kept.ways_back(facts));
+    steps.extend(kept.undo_steps(facts));
     steps.extend(cleanup.iter().map(|command| {
         format!("when the deleted records are no longer needed, remove them: {command}")
     }));
@@ -255,7 +255,12 @@ fn empty_selection(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding
         "correct mirror.topics. If you no longer need the mirror, run: truemirror finish --mirror \
          {mirror}"
     );
-    Some(Finding::new(Task, Code::NoLongerMirrored, text, remedy))
+    Some(Finding::new(
+        ActionNeeded,
+        Code::NoLongerMirrored,
+        text,
+        remedy,
+    ))
 }
 
 fn subscribed_topics(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
@@ -283,7 +288,7 @@ fn subscribed_topics(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Findi
          otherwise, stop the consumers or change their subscription",
         topic_command(facts, "failover", &topics)
     );
-    Some(Finding::new(Task, Code::DeletedTopicInUse, text, remedy).about(topics))
+    Some(Finding::new(ActionNeeded, Code::DeletedTopicInUse, text, remedy).about(topics))
 }
 
 /// A source can have recreated a deleted topic just before it became unreachable. `failover --all`
@@ -338,7 +343,7 @@ pub(crate) fn reason_in_words(facts: &MirrorFacts<'_>, reason: &KeepReason) -> S
         KeepReason::Reader(group) => {
             format!("group {} is consuming it on {destination}", in_prose(group))
         }
-        KeepReason::NewCommit(group) => format!(
+        KeepReason::NewCommittedOffset(group) => format!(
             "group {} has committed an offset on {destination} since the deletion",
             in_prose(group)
         ),

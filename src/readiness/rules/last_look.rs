@@ -11,7 +11,7 @@ use super::comparison::{compare_clusters, log_differences};
 use super::differences::difference_findings;
 use super::groups::CONSUMER_OFFSETS;
 use super::late_groups::late_group_findings;
-use super::rights::{AclSync, rights_findings};
+use super::permissions::{AclSync, permission_findings};
 use super::standby_start::standby_start_findings;
 use super::topics::TopicSurvey;
 use super::unchecked::{Check, Unchecked};
@@ -80,7 +80,7 @@ fn unsynced_permissions(
         }
     }
 
-    let mut findings = rights_findings(facts, moving, AclSync::Failing);
+    let mut findings = permission_findings(facts, moving, AclSync::Failing);
     findings.retain(|finding| finding.is(Code::SyncFailed));
     findings
 }

@@ -99,16 +99,20 @@ fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
                 .pairing
                 .zip(facts.pair_states)
                 .is_some_and(|(pairing, states)| {
-                    states.is_own_commit(&pairing.names.pair, group.name, &name, on_old)
+                    states.is_own_offset(&pairing.names.pair, group.name, &name, on_old)
                 });
         is_synced_back && new.offset(&name) > Some(on_old)
     };
-    let commits = || old.commits().filter(|(name, _)| name.topic == *group.topic);
-    if !has_readers_on_old && commits().any(trails_new_cluster) {
+    let committed_offsets = || {
+        old.committed_offsets()
+            .filter(|(name, _)| name.topic == *group.topic)
+    };
+    if !has_readers_on_old && committed_offsets().any(trails_new_cluster) {
         return false;
     }
 
-    let is_ahead_on_old = commits().any(|(name, on_old)| Some(on_old) > new.offset(&name));
+    let is_ahead_on_old =
+        committed_offsets().any(|(name, on_old)| Some(on_old) > new.offset(&name));
     is_ahead_on_old
         || old
             .offsets
@@ -207,7 +211,7 @@ fn skip_finding(facts: &MirrorFacts<'_>, cause: Cause, skips: &[Skip]) -> Option
     );
     let (severity, detail, remedy) = match cause {
         Cause::Ahead => (
-            Severity::Obstacle,
+            Severity::Blocker,
             higher_offset,
             format!(
                 "{}\n{}",
@@ -216,7 +220,7 @@ fn skip_finding(facts: &MirrorFacts<'_>, cause: Cause, skips: &[Skip]) -> Option
             ),
         ),
         Cause::Deleted => (
-            Severity::Obstacle,
+            Severity::Blocker,
             format!(
                 "needs {partition} from offset {start}, but would resume at {end} on \
                  {destination}, which has deleted the oldest records"
@@ -235,7 +239,7 @@ fn skip_finding(facts: &MirrorFacts<'_>, cause: Cause, skips: &[Skip]) -> Option
             ),
         ),
         Cause::NewPartition => (
-            Severity::Task,
+            Severity::ActionNeeded,
             format!("has no offset for {partition}, which was added after the switch"),
             rewind_step(facts, skips),
         ),

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_config::way_back;
+use truemirror_config::reverse_mirror_name;
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
@@ -15,7 +15,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::ClusterAcls;
 
 use super::last_command::kind_of_move;
-use super::rescue_topics::rescue_tasks;
+use super::rescue_topics::rescue_findings;
 use super::unchecked::Unchecked;
 use super::words::{dismissal, in_command, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
@@ -56,7 +56,7 @@ pub(crate) fn late_records_finding(
     );
     Some(
         Finding::new(
-            Severity::Task,
+            Severity::ActionNeeded,
             Code::WritesAfterStop,
             lines.join("\n"),
             remedy,
@@ -107,7 +107,7 @@ fn late_record_steps(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
          7. delete the mirror, then stop its process: truemirror delete --config back.toml \
          --mirror {back}\n\
          if the records are not needed, dismiss this message: {dismiss}",
-        back = way_back(mirror)
+        back = reverse_mirror_name(mirror)
     )
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn rescued_late_records(
     let mut findings = Vec::new();
     for (mirror, states) in reverse_mirrors(facts) {
         let reverse = facts.reversed(&mirror, states);
-        findings.extend(rescue_tasks(
+        findings.extend(rescue_findings(
             &reverse,
             &facts.details.rescue_topics.source,
             unchecked,

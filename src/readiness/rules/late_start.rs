@@ -16,7 +16,7 @@ use crate::facts::situation::TopicNames;
 use crate::verdict::{Finding, Severity};
 
 const READERS: Check = Check {
-    severity: Severity::Task,
+    severity: Severity::ActionNeeded,
     subject: "which groups still need records from before mirroring started",
 };
 
@@ -50,7 +50,7 @@ pub(crate) fn late_start_finding(
     let mut groups = BTreeSet::new();
     let mut topics = BTreeSet::new();
     for (group, state) in listed.filter_map(|group| unchecked.known(READERS, group)) {
-        for (partition, committed) in state.commits() {
+        for (partition, committed) in state.committed_offsets() {
             let Some(note) = notes.get(&partition.topic) else {
                 continue;
             };
@@ -80,18 +80,18 @@ pub(crate) fn late_start_finding(
         "let them catch up on {}, or delete them",
         facts.source.name()
     );
-    Some(Finding::new(Severity::Task, Code::LateStart, text, remedy).about(topics))
+    Some(Finding::new(Severity::ActionNeeded, Code::LateStart, text, remedy).about(topics))
 }
 
 /// True if a group that has committed this offset on `side` may need records before the start of
 /// the copy.
 fn can_skip_records(side: Side, committed: i64, copy_start: i64) -> bool {
-    let is_in_front = match side {
+    let is_before_start = match side {
         Side::Source => committed < copy_start,
         // An offset before the start is synced as the start offset, so the two look the same here.
         Side::Destination => committed <= copy_start,
     };
-    copy_start > 0 && is_in_front
+    copy_start > 0 && is_before_start
 }
 
 #[cfg(test)]

@@ -25,13 +25,13 @@ use crate::verdict::{Finding, Severity};
 const DETAILED_GROUPS: usize = 10;
 
 const LEFT_GROUPS: Check = Check {
-    severity: Severity::Task,
+    severity: Severity::ActionNeeded,
     subject: "the consumer groups of moved topics",
 };
 
 /// The members and offsets that a group still has on the source.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Left {
+enum LeftBehind {
     Members,
     /// The group also consumes a topic that has not moved, whose switch will sync these offsets.
     OffsetsOfStayingGroup,
@@ -83,7 +83,7 @@ fn find_left_groups(
     facts: &MirrorFacts<'_>,
     switched: &TopicNames,
     unchecked: &mut Unchecked,
-) -> BTreeMap<Left, LeftGroups> {
+) -> BTreeMap<LeftBehind, LeftGroups> {
     let groups = &facts.details.groups;
     let mut on_old: Vec<_> = groups
         .source
@@ -92,7 +92,7 @@ fn find_left_groups(
         .collect();
     on_old.retain(|(_, state)| state.offsets.keys().any(|topic| switched.contains(topic)));
 
-    let mut found = BTreeMap::<Left, LeftGroups>::new();
+    let mut found = BTreeMap::<LeftBehind, LeftGroups>::new();
     for (group, old) in on_old {
         let mut add = |left, topics: BTreeSet<Arc<str>>, detail: &str| {
             let groups = found.entry(left).or_default();
@@ -108,7 +108,7 @@ fn find_left_groups(
             .filter(|active| !active.topics().is_disjoint(switched));
         if let Some(active) = readers {
             add(
-                Left::Members,
+                LeftBehind::Members,
                 active.topics() & switched,
                 &members_in_words(&active.members),
             );
@@ -130,9 +130,9 @@ fn find_left_groups(
             // Without a pair, its members get no new records, so the group must move now.
             let must_move = readers.is_some() && facts.pairing.is_none();
             let left = if stays && !must_move {
-                Left::OffsetsOfStayingGroup
+                LeftBehind::OffsetsOfStayingGroup
             } else {
-                Left::Offsets
+                LeftBehind::Offsets
             };
             let topics = due
                 .iter()
@@ -205,7 +205,7 @@ fn offset_in_words(facts: &MirrorFacts<'_>, name: &TopicPartition, offset: LateO
     )
 }
 
-fn left_finding(facts: &MirrorFacts<'_>, left: Left, groups: LeftGroups) -> Finding {
+fn left_finding(facts: &MirrorFacts<'_>, left: LeftBehind, groups: LeftGroups) -> Finding {
     let BySide {
         source,
         destination,
@@ -220,25 +220,35 @@ fn left_finding(facts: &MirrorFacts<'_>, left: Left, groups: LeftGroups) -> Find
     let behind = format!("consumer offsets for the moved {words} are behind on {destination}");
 
     let mut finding = match left {
-        Left::Members if facts.pairing.is_some() => {
+        LeftBehind::Members if facts.pairing.is_some() => {
             let text = format!("consumers of the moved {words} are still reading from {source}");
             let remedy =
                 format!("these consumers can stay where they are. To move them, {move_group}");
             Finding::new(Severity::Note, Code::GroupLeftBehind, text, remedy)
         }
-        Left::Members => {
+        LeftBehind::Members => {
             let text = format!(
                 "consumers of the moved {words} are still running on {source} and are not \
                  receiving new records"
             );
-            Finding::new(Severity::Task, Code::GroupLeftBehind, text, move_group)
+            Finding::new(
+                Severity::ActionNeeded,
+                Code::GroupLeftBehind,
+                text,
+                move_group,
+            )
         }
-        Left::OffsetsOfStayingGroup => {
+        LeftBehind::OffsetsOfStayingGroup => {
             let remedy = "no action is needed. These offsets are synced when you switch the \
                           group's other topics";
             Finding::new(Severity::Note, Code::OffsetsLeftBehind, behind, remedy)
         }
-        Left::Offsets => Finding::new(Severity::Task, Code::OffsetsLeftBehind, behind, move_group),
+        LeftBehind::Offsets => Finding::new(
+            Severity::ActionNeeded,
+            Code::OffsetsLeftBehind,
+            behind,
+            move_group,
+        ),
     };
 
     for detail in groups.details.iter().take(DETAILED_GROUPS) {

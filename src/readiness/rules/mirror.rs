@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::comparison::Comparison;
+use truemirror_domain::comparison::ClusterComparison;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
@@ -13,6 +13,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_inventory::ClusterFacts;
 
+use super::actions::action_findings;
 use super::broker_limits::broker_limits_finding;
 use super::clusters::{changed_prefix, cluster_findings, other_source};
 use super::comparison::{compare_clusters, log_differences};
@@ -22,27 +23,26 @@ use super::differences::difference_findings;
 use super::durability::durability_findings;
 use super::failover_loss::failover_loss;
 use super::finishing::running_finish;
-use super::first_copy::{copied_offsets, first_copy_finding};
 use super::foreign_writes::foreign_write_findings;
 use super::groups::unsynced_groups;
+use super::initial_sync::{copied_offsets, initial_sync_finding};
 use super::kept_acls::kept_acls_finding;
 use super::kept_copies::kept_copy_findings;
 use super::last_command::last_command;
 use super::late_groups::late_group_findings;
 use super::late_start::late_start_finding;
 use super::left_groups::left_group_findings;
+use super::missing_records::await_move;
 use super::old_fences::old_fence_finding;
 use super::pair::pair_findings;
 use super::partition_counts::count_partitions;
 use super::pending_offsets::pending_offset_findings;
+use super::permissions::{AclSync, permission_findings};
 use super::processes::{process_findings, processes};
 use super::read_fence::read_fence_findings;
 use super::recreated::recreated_findings;
-use super::rights::{AclSync, rights_findings};
-use super::shortfall::await_move;
 use super::size_limits::size_limit_findings;
 use super::standby_start::standby_start_findings;
-use super::tasks::task_findings;
 use super::topic_findings::{selected_only_there, topic_findings};
 use super::topics::TopicSurvey;
 use super::unchecked::Unchecked;
@@ -65,7 +65,7 @@ pub(crate) fn has_findings(facts: &MirrorFacts<'_>) -> bool {
 }
 
 /// Why the topics cannot be evaluated at all.
-pub(crate) fn why_unjudged(facts: &MirrorFacts<'_>) -> Option<Unknown> {
+pub(crate) fn why_not_evaluated(facts: &MirrorFacts<'_>) -> Option<Unknown> {
     if changed_prefix(facts).is_some() {
         Some(Unknown::OtherPrefix)
     } else if other_source(facts).is_some() {
@@ -118,7 +118,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     findings.extend(conflict_finding(facts));
     findings.extend(changed_prefix(facts));
 
-    let unjudged = why_unjudged(facts);
+    let unjudged = why_not_evaluated(facts);
     if unjudged.is_none() {
         verdict.topics = survey
             .moving
@@ -209,14 +209,14 @@ fn add_topic_findings(
     survey: &TopicSurvey,
     findings: &mut Vec<Finding>,
     unchecked: &mut Unchecked,
-) -> Comparison {
+) -> ClusterComparison {
     let moving = &survey.moving;
     let of_logs = log_differences(facts, moving);
 
     findings.extend(topic_findings(facts, survey));
     findings.extend(recreated_findings(facts, &survey.recreated));
     findings.extend(foreign_write_findings(facts, &of_logs, unchecked));
-    findings.extend(first_copy_finding(facts, moving, unchecked));
+    findings.extend(initial_sync_finding(facts, moving, unchecked));
     let standby_start = standby_start_findings(facts, &of_logs, unchecked);
 
     let comparison = compare_clusters(
@@ -232,13 +232,13 @@ fn add_topic_findings(
     findings.extend(unsynced_groups(facts, &comparison));
 
     let acl_sync = AclSync::of(facts, &comparison, &noted);
-    findings.extend(rights_findings(facts, moving, acl_sync));
+    findings.extend(permission_findings(facts, moving, acl_sync));
     findings.extend(broker_limits_finding(facts, moving));
     findings.extend(old_fence_finding(facts, moving, unchecked));
     findings.extend(unfenced_findings(facts, survey));
     findings.extend(read_fence_findings(facts, survey));
     findings.extend(kept_acls_finding(facts));
-    findings.extend(task_findings(facts, unchecked));
+    findings.extend(action_findings(facts, unchecked));
     findings.extend(late_start_finding(facts, moving, unchecked));
     findings.extend(size_limit_findings(facts, unchecked));
     findings.extend(config_mismatch_findings(facts));

@@ -6,6 +6,7 @@
 //! reports it as `not-checked`. `wanted` says what must be read, and `mirror` applies the rules in
 //! their order.
 
+pub(crate) mod actions;
 pub(crate) mod applications;
 pub(crate) mod broker_limits;
 pub(crate) mod causes;
@@ -24,10 +25,10 @@ pub(crate) mod failover_loss;
 pub(crate) mod failures;
 pub(crate) mod finish;
 pub(crate) mod finishing;
-pub(crate) mod first_copy;
 pub(crate) mod foreign_writes;
 pub(crate) mod groups;
 pub(crate) mod hidden_topics;
+pub(crate) mod initial_sync;
 pub(crate) mod kept_acls;
 pub(crate) mod kept_copies;
 pub(crate) mod last_command;
@@ -37,22 +38,21 @@ pub(crate) mod late_records;
 pub(crate) mod late_start;
 pub(crate) mod left_groups;
 pub(crate) mod mirror;
+pub(crate) mod missing_records;
 pub(crate) mod old_fences;
 pub(crate) mod pair;
 pub(crate) mod partition_counts;
 pub(crate) mod pending_offsets;
+pub(crate) mod permissions;
 pub(crate) mod probes;
 pub(crate) mod processes;
 pub(crate) mod read_fence;
 pub(crate) mod recreated;
 pub(crate) mod rescue_topics;
-pub(crate) mod rights;
-pub(crate) mod shortfall;
 pub(crate) mod size_limits;
 pub(crate) mod skips;
 pub(crate) mod slow_partitions;
 pub(crate) mod standby_start;
-pub(crate) mod tasks;
 mod tests;
 pub(crate) mod topic_findings;
 pub(crate) mod topics;

@@ -19,7 +19,7 @@ use crate::facts::situation::TopicNames;
 use crate::verdict::{Finding, Severity};
 
 const OLD_FENCES: Check = Check {
-    severity: Severity::Task,
+    severity: Severity::ActionNeeded,
     subject: "an ACL that denies Write to all users",
 };
 
@@ -80,5 +80,5 @@ pub(crate) fn old_fence_finding(
     );
     let command = facts.source.tools.allow_writes_to_each(first_topics);
     let remedy = format!("remove it: {command}");
-    Some(Finding::new(Severity::Task, Code::RightsMissing, text, remedy).about(fenced))
+    Some(Finding::new(Severity::ActionNeeded, Code::RightsMissing, text, remedy).about(fenced))
 }

@@ -10,7 +10,7 @@ use truemirror_domain::side::Side;
 
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
-use crate::verdict::Severity::{Note, Obstacle, Task};
+use crate::verdict::Severity::{ActionNeeded, Blocker, Note};
 
 pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let pairing = match facts.pairing {
@@ -26,14 +26,18 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
         // Without the other state topic, the clients can have moved to the source unnoticed.
         let may_have_moved = link == Link::Unreadable && !facts.leads();
-        let severity = if may_have_moved { Obstacle } else { Task };
+        let severity = if may_have_moved {
+            Blocker
+        } else {
+            ActionNeeded
+        };
         findings.push(Finding::new(severity, Code::PairBroken, text, remedy));
     }
 
     let both_have_clients =
         !facts.active_at_source.is_empty() && !facts.active_at_destination.is_empty();
     if both_have_clients {
-        findings.extend(place_of_new_topics(facts));
+        findings.extend(new_topics_finding(facts));
     }
     if both_have_clients && facts.plan.map(Plan::cluster_settings) == Some(Direction::Open) {
         let text = "both clusters have had clients from the start, so quotas and group configs \
@@ -55,7 +59,7 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
 }
 
 /// Says where new topics belong while both clusters have active topics.
-fn place_of_new_topics(facts: &MirrorFacts<'_>) -> Option<Finding> {
+fn new_topics_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let side = match facts.plan?.new_topics {
         Direction::Source => Side::Source,
         Direction::Destination => Side::Destination,

@@ -54,5 +54,5 @@ pub(crate) fn count_partitions(
 fn is_under_repair(record: &PartitionValue) -> bool {
     let reason = record.error_message.as_deref().map(reason_text::decode);
     record.state == PartitionState::Failed
-        && reason.is_some_and(|reason| reason.is_repaired_unaided())
+        && reason.is_some_and(|reason| reason.is_repaired_automatically())
 }

@@ -53,6 +53,6 @@ pub(crate) fn pending_offset_findings(
     };
 
     let on_standby = finding(Severity::Wait, moving);
-    let after_failover = finding(Severity::Task, facts.active_at_destination);
+    let after_failover = finding(Severity::ActionNeeded, facts.active_at_destination);
     on_standby.into_iter().chain(after_failover).collect()
 }

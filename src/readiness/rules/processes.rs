@@ -16,7 +16,7 @@ use super::unchecked::{Check, Unchecked};
 use super::words::describe_command;
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
-use crate::verdict::Severity::{self, Obstacle, Task, Wait};
+use crate::verdict::Severity::{self, ActionNeeded, Blocker, Wait};
 use crate::verdict::{Finding, Process, Verdict};
 
 const OPEN_PORT: &str = "open this port between the two hosts and check [peers.security], or stop \
@@ -68,7 +68,7 @@ pub fn stopped_process(verdict: &Verdict) -> Finding {
     let text =
         format!("the truemirror process at {site} has just stopped, so nothing is being mirrored");
     let remedy = "check its log for the cause, and restart it on this host";
-    Finding::new(Obstacle, Code::NoProcess, text, remedy)
+    Finding::new(Blocker, Code::NoProcess, text, remedy)
 }
 
 /// The processes that are configured with the mirror; `None` if they are unknown.
@@ -157,9 +157,12 @@ pub(crate) fn await_mirroring(facts: &MirrorFacts<'_>) -> String {
 
 fn no_process(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let (severity, effect) = if facts.leads() {
-        (Obstacle, "nothing is being mirrored")
+        (Blocker, "nothing is being mirrored")
     } else if facts.pairing.is_some() {
-        (Task, "nothing would be mirrored back after a switch")
+        (
+            ActionNeeded,
+            "nothing would be mirrored back after a switch",
+        )
     } else {
         return None;
     };
@@ -187,7 +190,7 @@ fn path_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let network = MirrorNetwork {
         mirror: facts.mirror,
         cluster_names: facts.names(),
-        source_answers: facts.source.listing.is_known(),
+        source_responds: facts.source.listing.is_known(),
     };
     network.broken_paths(&members, &offers)
 }
@@ -197,7 +200,7 @@ struct MirrorNetwork<'n> {
     mirror: &'n Arc<str>,
     cluster_names: BySide<&'n str>,
     /// True if the source has responded during this inspection.
-    source_answers: bool,
+    source_responds: bool,
 }
 
 impl MirrorNetwork<'_> {
@@ -211,12 +214,12 @@ impl MirrorNetwork<'_> {
                 {
                     let blocks_stop =
                         blocked_listeners(offers, self.mirror).any(|path| path == (id, other));
-                    let severity = if blocks_stop { Obstacle } else { Task };
+                    let severity = if blocks_stop { Blocker } else { ActionNeeded };
                     let listener = format!("the listener of {}", process_in_words(members, other));
                     findings.push(broken_path(severity, &process, &listener, OPEN_PORT));
                 } else if let Some(broker) = self.broker_in_words(target) {
                     let offers_mirror = offer.mirrors.contains_key(self.mirror);
-                    let severity = if offers_mirror { Wait } else { Task };
+                    let severity = if offers_mirror { Wait } else { ActionNeeded };
                     let remedy = "to find the cause, run on that host: truemirror check";
                     findings.push(broken_path(severity, &process, &broker, remedy));
                 }
@@ -233,7 +236,7 @@ impl MirrorNetwork<'_> {
             destination,
         } = self.cluster_names;
         match target {
-            Target::Source(mirror) if mirror == self.mirror && self.source_answers => {
+            Target::Source(mirror) if mirror == self.mirror && self.source_responds => {
                 Some(source.to_owned())
             }
             Target::SourceBroker(mirror, broker) if mirror == self.mirror => {
@@ -247,7 +250,7 @@ impl MirrorNetwork<'_> {
 
 fn broken_path(severity: Severity, process: &str, target: &str, remedy: &str) -> Finding {
     let mut text = format!("{process} cannot reach {target}");
-    if severity == Task {
+    if severity == ActionNeeded {
         text.push_str("; mirroring continues without this connection");
     }
     Finding::new(severity, Code::PathBroken, text, remedy)
@@ -286,8 +289,8 @@ mod tests {
 
         // The second column says whether the source responds to the inspection.
         let cases = [
-            (group(&["m"], listener("b")), true, Some(Obstacle)),
-            (group(&["other"], listener("b")), true, Some(Task)),
+            (group(&["m"], listener("b")), true, Some(Blocker)),
+            (group(&["other"], listener("b")), true, Some(ActionNeeded)),
             (group(&["m"], listener("gone")), true, None),
             (group(&["m"], source("m")), true, Some(Wait)),
             (group(&["m"], source("m")), false, None),
@@ -295,16 +298,20 @@ mod tests {
             (group(&["m"], source_broker("m")), false, Some(Wait)),
             (group(&["m"], source_broker("other")), true, None),
             (group(&["m"], destination_broker()), true, Some(Wait)),
-            (group(&["other"], destination_broker()), true, Some(Task)),
+            (
+                group(&["other"], destination_broker()),
+                true,
+                Some(ActionNeeded),
+            ),
         ];
-        for (row, (offers, source_answers, expected)) in cases.into_iter().enumerate() {
+        for (row, (offers, source_responds, expected)) in cases.into_iter().enumerate() {
             let network = MirrorNetwork {
                 mirror: &"m".into(),
                 cluster_names: BySide {
                     source: "east",
                     destination: "west",
                 },
-                source_answers,
+                source_responds,
             };
             let findings = network.broken_paths(&[], &offers);
             let severities: Vec<_> = findings.iter().map(|finding| finding.severity).collect();

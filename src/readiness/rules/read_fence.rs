@@ -90,5 +90,5 @@ fn finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>], cause: &str, remedy: &s
         facts.destination.name(),
         in_words(topics)
     );
-    Finding::new(Severity::Task, Code::NotFenced, text, remedy).about(topics)
+    Finding::new(Severity::ActionNeeded, Code::NotFenced, text, remedy).about(topics)
 }

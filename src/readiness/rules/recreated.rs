@@ -15,7 +15,7 @@ use super::words::{in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
-use crate::verdict::Severity::{Obstacle, Wait};
+use crate::verdict::Severity::{Blocker, Wait};
 
 /// The maximum number of topics whose reasons a finding lists.
 const EXPLAINED_TOPICS: usize = 10;
@@ -89,5 +89,5 @@ fn waiting_copies(
         topic_command(facts, "recover", &topics),
         topic_command(facts, "failover", &topics)
     );
-    Some(Finding::new(Obstacle, Code::SourceTopicRecreated, text, remedy).about(topics))
+    Some(Finding::new(Blocker, Code::SourceTopicRecreated, text, remedy).about(topics))
 }

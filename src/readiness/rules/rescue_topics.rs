@@ -22,10 +22,10 @@ use super::words::{TOPICS_IN_COMMAND, in_command, topic_command};
 use crate::facts::details::{ReplayState, RescuedRecords};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
-use crate::verdict::Severity::Task;
+use crate::verdict::Severity::ActionNeeded;
 
 const RESCUED_RECORDS: Check = Check {
-    severity: Task,
+    severity: ActionNeeded,
     subject: "whether rescued records are waiting for a replay",
 };
 
@@ -70,7 +70,7 @@ pub(crate) fn open_rescue_topics(facts: &MirrorFacts<'_>) -> RescuedTopics {
     rescued_topics
 }
 
-pub(crate) fn rescue_tasks(
+pub(crate) fn rescue_findings(
     facts: &MirrorFacts<'_>,
     contents: &Readings<Arc<str>, RescuedRecords>,
     unchecked: &mut Unchecked,
@@ -87,14 +87,14 @@ pub(crate) fn rescue_tasks(
                 records: content.count,
             };
             match objection(facts, &rescue, content.replay) {
-                Some(advice) => findings.push(rescue_task(facts, &[rescue], &advice)),
+                Some(advice) => findings.push(rescue_finding(facts, &[rescue], &advice)),
                 None => to_replay.push(rescue),
             }
         }
     }
 
     for rescues in to_replay.chunks(TOPICS_IN_COMMAND) {
-        findings.push(rescue_task(facts, rescues, &replay_step(facts, rescues)));
+        findings.push(rescue_finding(facts, rescues, &replay_step(facts, rescues)));
     }
     findings
 }
@@ -157,7 +157,7 @@ fn replay_command(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
     }
 }
 
-fn rescue_task(facts: &MirrorFacts<'_>, rescues: &[RescueTopic], advice: &str) -> Finding {
+fn rescue_finding(facts: &MirrorFacts<'_>, rescues: &[RescueTopic], advice: &str) -> Finding {
     let counted = |count| format!("{count} record{}", if count == 1 { "" } else { "s" });
 
     let counts = rescues.iter().map(|rescue| rescue.records);
@@ -180,5 +180,5 @@ fn rescue_task(facts: &MirrorFacts<'_>, rescues: &[RescueTopic], advice: &str) -
          if the records are not needed, delete the rescue topics or dismiss this message: {}",
         topic_command(facts, "recover", &names)
     );
-    Finding::new(Task, Code::RescueTopic, text, remedy)
+    Finding::new(ActionNeeded, Code::RescueTopic, text, remedy)
 }

@@ -67,10 +67,10 @@ fn findings_at(facts: &MirrorFacts<'_>, side: Side, unchecked: &mut Unchecked) -
 
     let (free, waiting): (RaisedLimits, RaisedLimits) = limits
         .into_iter()
-        .partition(|(name, limit)| can_go_back(facts, side, name, limit));
+        .partition(|(name, limit)| can_be_lowered(facts, side, name, limit));
     let findings = [
         waiting_finding(facts, side, &waiting),
-        free_finding(facts, side, &free),
+        lowerable_finding(facts, side, &free),
     ];
     findings.into_iter().flatten().collect()
 }
@@ -97,7 +97,11 @@ fn waiting_finding(facts: &MirrorFacts<'_>, side: Side, limits: &RaisedLimits) -
     Some(Finding::new(Severity::Note, Code::RetentionRaised, text, remedy).about(topics))
 }
 
-fn free_finding(facts: &MirrorFacts<'_>, side: Side, limits: &RaisedLimits) -> Option<Finding> {
+fn lowerable_finding(
+    facts: &MirrorFacts<'_>,
+    side: Side,
+    limits: &RaisedLimits,
+) -> Option<Finding> {
     let topics: Vec<_> = limits.keys().cloned().collect();
     if topics.is_empty() {
         return None;
@@ -123,7 +127,12 @@ fn free_finding(facts: &MirrorFacts<'_>, side: Side, limits: &RaisedLimits) -> O
 
 /// The raised limit is needed until retention has removed, from each oversized partition, the
 /// records that it had when mirroring stopped.
-fn can_go_back(facts: &MirrorFacts<'_>, side: Side, topic: &Arc<str>, limit: &RaisedLimit) -> bool {
+fn can_be_lowered(
+    facts: &MirrorFacts<'_>,
+    side: Side,
+    topic: &Arc<str>,
+    limit: &RaisedLimit,
+) -> bool {
     let are_fillers_gone = limit.log_ends.offsets.iter().all(|(index, end)| {
         let log = facts.log(side, &TopicPartition::of(topic, *index));
         log.is_ok_and(|log| log.start() >= end)

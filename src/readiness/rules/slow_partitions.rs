@@ -30,7 +30,7 @@ pub fn growing_lag(mirror: &DescribedMirror) -> Option<Finding> {
     };
     let text = format!("the lag is growing in {partitions}, such as {example}");
     Some(Finding::new(
-        Severity::Task,
+        Severity::ActionNeeded,
         Code::SlowTransactions,
         text,
         reason.message(),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
@@ -31,7 +31,7 @@ pub(crate) type MissingOffsets = BTreeMap<TopicPartition, Range<i64>>;
 /// A FAILED partition has a finding of its own.
 pub(crate) fn missing_first_offsets(
     facts: &MirrorFacts<'_>,
-    of_logs: &[Difference],
+    of_logs: &[ClusterDifference],
 ) -> MissingOffsets {
     let late_starts = of_logs
         .iter()
@@ -44,7 +44,7 @@ pub(crate) fn missing_first_offsets(
 /// A blocker for the topics in which a group would skip records, and an action for the others.
 pub(crate) fn standby_start_findings(
     facts: &MirrorFacts<'_>,
-    of_logs: &[Difference],
+    of_logs: &[ClusterDifference],
     unchecked: &mut Unchecked,
 ) -> Vec<Finding> {
     let missing = missing_first_offsets(facts, of_logs);
@@ -79,7 +79,7 @@ fn skips_in(
 
     let mut skips = Vec::new();
     for (group, state) in groups.filter_map(|group| unchecked.known(READERS, group)) {
-        for (partition, committed) in state.commits() {
+        for (partition, committed) in state.committed_offsets() {
             if let Some(missing) = missing
                 .get(&partition)
                 .filter(|missing| committed < missing.end)
@@ -109,14 +109,14 @@ fn start_finding(
 
     let (severity, consequence, mut remedy) = if skips.is_empty() {
         (
-            Severity::Task,
+            Severity::ActionNeeded,
             format!("{source} still retains these records"),
             format!("stay on {source} until retention has removed them"),
         )
     } else {
         let groups = group_list(skips.iter().map(|skip| &skip.group));
         (
-            Severity::Obstacle,
+            Severity::Blocker,
             format!(
                 "these groups have not consumed them, and would skip them on {destination}: \
                  {groups}"

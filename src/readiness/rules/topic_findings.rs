@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::standing::TopicObstacle;
+use truemirror_domain::standing::TopicBlocker;
 use truemirror_kafka::cluster::tools::quoted;
 
 use super::causes::{Problem, UnreadyCause};
@@ -21,7 +21,7 @@ use super::words::{for_command, in_command, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
-use crate::verdict::Severity::{Note, Obstacle, Task, Wait};
+use crate::verdict::Severity::{ActionNeeded, Blocker, Note, Wait};
 
 pub(crate) fn topic_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -109,12 +109,12 @@ fn gone_source_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding 
             "{}. To keep using them there, run: {}\n\
              if the source topic was deleted intentionally and its records are not needed, \
              delete the topic on {destination} too",
-            Deletion::words_of_loss(*records, destination),
+            Deletion::describe_loss(*records, destination),
             topic_command(facts, "failover", topics)
         ),
     };
 
-    let finding = Finding::new(Obstacle, Code::SourceTopicDeleted, text, remedy);
+    let finding = Finding::new(Blocker, Code::SourceTopicDeleted, text, remedy);
     deletion.marking(finding)
 }
 
@@ -125,25 +125,25 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
     let detail = &problem.detail;
 
     match &problem.cause {
-        UnreadyCause::Refused(obstacle) => {
-            let severity = match obstacle {
-                TopicObstacle::Loop(_) => Obstacle,
+        UnreadyCause::Refused(blocker) => {
+            let severity = match blocker {
+                TopicBlocker::Loop(_) => Blocker,
                 // In a pair, these topics are active on the source, so a switch would have to move
                 // them.
-                TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_)
+                TopicBlocker::CopiedBy(_) | TopicBlocker::StoppedBy(_)
                     if facts.pairing.is_some() =>
                 {
-                    Obstacle
+                    Blocker
                 }
                 // A switch moves the other topics, and leaves these where they are.
-                TopicObstacle::CopiedBy(_) | TopicObstacle::StoppedBy(_) => Task,
+                TopicBlocker::CopiedBy(_) | TopicBlocker::StoppedBy(_) => ActionNeeded,
             };
             let text = format!(
                 "mirror {} includes {words} on {source}, but mirroring cannot start",
                 facts.mirror
             );
-            let remedy = obstacle.in_words(facts.mirror, &in_command(topics));
-            Finding::new(severity, obstacle.code(), text, remedy)
+            let remedy = blocker.in_words(facts.mirror, &in_command(topics));
+            Finding::new(severity, blocker.code(), text, remedy)
         }
         UnreadyCause::Failed(_) => failure_finding(facts, detail, &problem.reason, topics),
         UnreadyCause::Unprepared(_) => preparation_finding(facts, detail, &problem.reason, topics),
@@ -157,7 +157,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
                 let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
                 pairing.names.starts(start).join("\n")
             });
-            Finding::new(Obstacle, Code::Undecided, text, remedy.unwrap_or_default())
+            Finding::new(Blocker, Code::Undecided, text, remedy.unwrap_or_default())
         }
         UnreadyCause::SourceGone => gone_source_finding(facts, topics),
         UnreadyCause::Deleted => {
@@ -180,7 +180,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
             let text = format!("both clusters have lost or replaced {words}");
             let remedy = "wait for metadata_refresh_interval to pass; truemirror then drops \
                           its state for the old topic";
-            Finding::new(Obstacle, Code::TopicEnded, text, remedy)
+            Finding::new(Blocker, Code::TopicEnded, text, remedy)
         }
         UnreadyCause::TooManyPartitions => {
             let text = format!("{destination} has more partitions of {words} than {source}");
@@ -195,19 +195,14 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
                 Deletion::Destroys { records } => format!(
                     "keep the topic: {}. Once the partition counts match, status shows how to \
                      get these records to {source}",
-                    Deletion::words_of_loss(*records, destination)
+                    Deletion::describe_loss(*records, destination)
                 ),
             };
             let remedy = format!(
                 "add the partitions on {source}:\n{}\n{alternative}",
                 commands_that_add_partitions(facts, topics).join("\n")
             );
-            deletion.marking(Finding::new(
-                Obstacle,
-                Code::TooManyPartitions,
-                text,
-                remedy,
-            ))
+            deletion.marking(Finding::new(Blocker, Code::TooManyPartitions, text, remedy))
         }
         UnreadyCause::Paused => {
             let verb = if topics.len() == 1 { "is" } else { "are" };
@@ -216,7 +211,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
                 "resume it first: {}",
                 topic_command(facts, "resume", topics)
             );
-            Finding::new(Obstacle, Code::TopicPaused, text, remedy)
+            Finding::new(Blocker, Code::TopicPaused, text, remedy)
         }
         UnreadyCause::NotCopied => {
             let text = format!("mirroring of {words} to {destination} is not ready yet: {detail}");
@@ -244,7 +239,7 @@ fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -
              then, if the applications belong on {destination}, move the topic there: {}\n\
              if the topic was deleted intentionally and its records are not needed, delete it \
              on {source} too",
-            Deletion::words_of_loss(*records, source),
+            Deletion::describe_loss(*records, source),
             topic_command(facts, "switch", topics)
         ),
     };
@@ -252,7 +247,7 @@ fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -
     let is_active = topics
         .iter()
         .any(|name| facts.active_at_source.contains(name));
-    let severity = if is_active { Obstacle } else { Task };
+    let severity = if is_active { Blocker } else { ActionNeeded };
     deletion.marking(Finding::new(severity, Code::Undecided, text, remedy))
 }
 

@@ -210,9 +210,9 @@ fn leave_out_refused(facts: &MirrorFacts<'_>, moving: &mut TopicNames, problems:
     let recorded = facts.states.pick_topics(facts.mirror, |_| Some(()));
     moving.retain(|name| {
         if !recorded.contains_key(name)
-            && let Standing::Refused(obstacle) = standing(facts, name)
+            && let Standing::Refused(blocker) = standing(facts, name)
         {
-            problems.add(name, UnreadyCause::Refused(obstacle).into());
+            problems.add(name, UnreadyCause::Refused(blocker).into());
             return false;
         }
         true

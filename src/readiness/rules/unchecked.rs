@@ -65,7 +65,7 @@ impl Unchecked {
             Unread::NotAsked => return,
             // A denied request will not resolve itself by waiting.
             Unread::Blocked(_) if check.severity == Severity::Wait => {
-                check.severity = Severity::Obstacle
+                check.severity = Severity::Blocker
             }
             Unread::Blocked(_) | Unread::Unreachable(_) | Unread::Incomplete(_) => {}
         }

@@ -9,7 +9,7 @@ use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::types::TopicPartition;
 
-use super::shortfall::unsettled_results;
+use super::missing_records::unsettled_results;
 use super::words::dismissal;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
@@ -59,5 +59,13 @@ pub(crate) fn unconfirmed_offsets(facts: &MirrorFacts<'_>) -> Option<Finding> {
     };
     let remedy = format!("notify the topic owners before their clients move\n{next_step}");
     let topics: BTreeSet<_> = unconfirmed.into_keys().map(|name| name.topic).collect();
-    Some(Finding::new(Severity::Task, Code::UnconfirmedOffsets, text, remedy).about(topics))
+    Some(
+        Finding::new(
+            Severity::ActionNeeded,
+            Code::UnconfirmedOffsets,
+            text,
+            remedy,
+        )
+        .about(topics),
+    )
 }

@@ -14,7 +14,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Gap {
+enum MissingFenceCause {
     /// An ACL allows all users to write, or the ACLs do not distinguish truemirror from the
     /// producers.
     UnnamedWriters,
@@ -41,14 +41,14 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
     let gaps: Vec<_> = survey
         .mirrored()
         .into_iter()
-        .filter_map(|topic| Some((topic, gap_of(facts, &acls, topic)?)))
+        .filter_map(|topic| Some((topic, missing_fence_cause(facts, &acls, topic)?)))
         .collect();
 
     let findings = [
-        Gap::UnnamedWriters,
-        Gap::NoAcl,
-        Gap::NoCommand,
-        Gap::NotApplied,
+        MissingFenceCause::UnnamedWriters,
+        MissingFenceCause::NoAcl,
+        MissingFenceCause::NoCommand,
+        MissingFenceCause::NotApplied,
     ]
     .map(|gap| {
         let topics = gaps.iter().filter(|(_, of_topic)| *of_topic == gap);
@@ -58,7 +58,11 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
     findings.into_iter().flatten().collect()
 }
 
-fn gap_of(facts: &MirrorFacts<'_>, acls: &ClusterAcls, topic: &Arc<str>) -> Option<Gap> {
+fn missing_fence_cause(
+    facts: &MirrorFacts<'_>,
+    acls: &ClusterAcls,
+    topic: &Arc<str>,
+) -> Option<MissingFenceCause> {
     if acls.has_fence(topic) {
         return None;
     }
@@ -66,43 +70,43 @@ fn gap_of(facts: &MirrorFacts<'_>, acls: &ClusterAcls, topic: &Arc<str>) -> Opti
     let settings = facts.details.authorizers.destination.value();
     let is_closed = settings.is_some_and(|settings| settings.without_acl == Decision::Denied);
     if !is_closed && acls.on_topic(topic).is_empty() {
-        return Some(Gap::NoAcl);
+        return Some(MissingFenceCause::NoAcl);
     }
 
     let own_principal = facts.destination.tools.own_principal();
     let writers = acls.writers(topic, &facts.setup.state_topic, own_principal.as_deref());
     let Some(writers) = writers.filter(|writers| !writers.has_wildcard) else {
-        return Some(Gap::UnnamedWriters);
+        return Some(MissingFenceCause::UnnamedWriters);
     };
 
     let planned = facts.plan.and_then(|plan| plan.topics.get(topic));
     match planned.map(|planned| planned.fence) {
         _ if writers.named.is_empty() => None,
-        Some(Err(NoStandby::NoCommand)) => Some(Gap::NoCommand),
-        _ => Some(Gap::NotApplied),
+        Some(Err(NoStandby::NoCommand)) => Some(MissingFenceCause::NoCommand),
+        _ => Some(MissingFenceCause::NotApplied),
     }
 }
 
-fn finding(facts: &MirrorFacts<'_>, gap: Gap, topics: &[Arc<str>]) -> Finding {
+fn finding(facts: &MirrorFacts<'_>, gap: MissingFenceCause, topics: &[Arc<str>]) -> Finding {
     let destination = facts.destination.name();
     let (cause, remedy) = match gap {
-        Gap::UnnamedWriters => (
+        MissingFenceCause::UnnamedWriters => (
             "the ACLs do not distinguish the producers from truemirror".to_owned(),
             "allow Write only to named principals",
         ),
-        Gap::NoAcl => (
+        MissingFenceCause::NoAcl => (
             "with allow.everyone.if.no.acl.found=true, everyone can write to a topic without ACLs"
                 .to_owned(),
             "grant access to the topic's clients and to truemirror",
         ),
-        Gap::NoCommand => (
+        MissingFenceCause::NoCommand => (
             format!(
                 "applications may be using other topics on {destination}, and no switch or \
                  failover says where these belong"
             ),
             "make sure that no producer writes there until all topics are active on one cluster",
         ),
-        Gap::NotApplied => (
+        MissingFenceCause::NotApplied => (
             "truemirror has not created the deny ACLs yet".to_owned(),
             "wait a minute. If this persists, find the cause with: truemirror check",
         ),

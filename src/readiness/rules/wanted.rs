@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
@@ -54,7 +54,7 @@ pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Wa
 
     let mut groups = noted_groups(facts);
     if let Some(jobs) = &facts.measured.jobs
-        && facts.measured.is_regular_look
+        && facts.measured.is_periodic_check
         && syncs_groups
     {
         match &jobs.unequal_groups {
@@ -129,7 +129,7 @@ pub(crate) fn wanted_configs(
 pub(crate) fn wanted_deletions(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
-    of_logs: &[Difference],
+    of_logs: &[ClusterDifference],
     side: Side,
 ) -> Vec<Arc<str>> {
     let mut topics = deletion_candidates(survey, side);

@@ -11,7 +11,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::replay::active::direction_without_pair;
-use truemirror_domain::replay::doubts::RecordedStop;
+use truemirror_domain::replay::warnings::RecordedStop;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::Scope;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
@@ -22,13 +22,13 @@ use truemirror_domain::types::TopicId;
 use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
 
-use super::place::{NamedCluster, Place, Route};
+use super::place::{ClusterTopic, NamedCluster, Route};
 
 /// Why the facts of a cluster are unknown. Each text has its remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ClustersError {
     #[error("{cluster} is unreachable, and a replay needs both clusters: {cause}")]
-    Silent { cluster: Arc<str>, cause: String },
+    Unreachable { cluster: Arc<str>, cause: String },
     #[error(
         "cannot read {topic} on {cluster}, so the active cluster is unknown. Run: truemirror check"
     )]
@@ -69,17 +69,18 @@ async fn read_cluster(
     endpoint: Endpoint<'_>,
     name: &str,
 ) -> Result<(Listed, ReadModel), ClustersError> {
-    let silent = |error: &(dyn std::error::Error + 'static)| ClustersError::Silent {
-        cluster: name.into(),
-        cause: chain(error).to_string(),
-    };
+    let unreachable_error =
+        |error: &(dyn std::error::Error + 'static)| ClustersError::Unreachable {
+            cluster: name.into(),
+            cause: chain(error).to_string(),
+        };
     let endpoint = Endpoint {
         prefix: None,
         ..endpoint
     };
-    let cluster = Cluster::new(endpoint.options()).map_err(|error| silent(&error))?;
+    let cluster = Cluster::new(endpoint.options()).map_err(|error| unreachable_error(&error))?;
     let listed = Listed::list(&cluster, Topics::All, endpoint.connection.request_timeout).await;
-    let listed = listed.map_err(|error| silent(&error))?;
+    let listed = listed.map_err(|error| unreachable_error(&error))?;
 
     let states = listed.states_or_empty(&config.state.topic).await;
     let states = states.map_err(|_| ClustersError::StatesUnread {
@@ -120,11 +121,11 @@ fn records_of(states: &ReadModel, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicV
 
 /// A rescue topic of a mirror.
 #[derive(Clone)]
-pub struct RescueTopic {
+pub struct ListedRescueTopic {
     /// The topic whose records it has, by its name in the mirror.
     pub topic: Arc<str>,
     pub side: Side,
-    pub place: Place,
+    pub place: ClusterTopic,
 }
 
 /// Both clusters of a mirror.
@@ -191,13 +192,13 @@ impl<'c> Clusters<'c> {
 
     /// The rescue topics of the mirror and of its pair. Those of one topic are in chronological
     /// order.
-    pub fn rescue_topics(&self) -> Vec<RescueTopic> {
+    pub fn rescue_topics(&self) -> Vec<ListedRescueTopic> {
         let mut found = Vec::new();
         for (side, listed) in self.listed.iter() {
             if side == Side::Destination || self.mirror.pair.is_some() {
                 for (name, topic) in rescue_topics_at(self.mirror, listed, &self.states[side]) {
                     let place = self.sites[side].listed(&listed.listing, &name);
-                    found.extend(place.map(|place| RescueTopic { topic, side, place }));
+                    found.extend(place.map(|place| ListedRescueTopic { topic, side, place }));
                 }
             }
         }
@@ -209,27 +210,27 @@ impl<'c> Clusters<'c> {
         self.listed[side].listing.id_of(JOURNAL_TOPIC)
     }
 
-    pub fn is_acknowledged(&self, rescue: &RescueTopic) -> bool {
+    pub fn is_acknowledged(&self, rescue: &ListedRescueTopic) -> bool {
         self.states[rescue.side].is_acknowledged(&rescue.place.topic)
     }
 
     /// True if the rescue topic has the records of a topic that was deleted and recreated.
-    pub fn has_old_records(&self, rescue: &RescueTopic) -> bool {
+    pub fn has_old_records(&self, rescue: &ListedRescueTopic) -> bool {
         self.states[rescue.side].has_old_records(&rescue.place.topic)
     }
 
-    pub fn early_rescue(&self, rescue: &RescueTopic) -> Option<EarlyRescue> {
+    pub fn early_rescue(&self, rescue: &ListedRescueTopic) -> Option<EarlyRescue> {
         self.states[rescue.side].early_rescue(&rescue.place.topic)
     }
 
     /// See [`EarlyRescue::kept_from`].
-    pub fn kept_from(&self, rescue: &RescueTopic) -> BTreeMap<i32, i64> {
+    pub fn kept_from(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, i64> {
         self.early_rescue(rescue)
             .map(|early| early.kept_from())
             .unwrap_or_default()
     }
 
-    pub fn route(&self, rescue: &RescueTopic) -> Result<Route, Unwritable> {
+    pub fn route(&self, rescue: &ListedRescueTopic) -> Result<Route, Unwritable> {
         let is_saving = |record: &TopicValue| {
             record.rescue_is_open
                 && record.recreating.is_some()
@@ -276,7 +277,7 @@ impl<'c> Clusters<'c> {
     }
 
     /// Includes those on the source of a mirror without a pair, which a manual failback has left.
-    fn rescue_topics_of(&self, topic: &str) -> Vec<Place> {
+    fn rescue_topics_of(&self, topic: &str) -> Vec<ClusterTopic> {
         let mut found = Vec::new();
         for (side, listed) in self.listed.iter() {
             let names = || listed.listing.topics.keys();
@@ -289,7 +290,7 @@ impl<'c> Clusters<'c> {
 
     /// By partition, the stop that has left the rescued records behind. For the rescue topics of
     /// version 0.4.0 and earlier, only the last stop is known.
-    pub fn stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
+    pub fn stops(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, RecordedStop> {
         let mut stops = self.last_stops(rescue);
 
         let recorded = self.states[rescue.side].failover_offsets(&rescue.place.topic);
@@ -302,7 +303,7 @@ impl<'c> Clusters<'c> {
     }
 
     /// By partition, the last stop of a copy into the cluster that has never had the records.
-    fn last_stops(&self, rescue: &RescueTopic) -> BTreeMap<i32, RecordedStop> {
+    fn last_stops(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, RecordedStop> {
         let side = rescue.side.other();
         let Some(copy) = self.place(side, &rescue.topic) else {
             return BTreeMap::new();
@@ -334,7 +335,7 @@ impl<'c> Clusters<'c> {
     }
 
     /// A topic of the mirror at one of its clusters.
-    fn place(&self, side: Side, topic: &str) -> Option<Place> {
+    fn place(&self, side: Side, topic: &str) -> Option<ClusterTopic> {
         self.sites[side].listed(&self.listed[side].listing, self.name_at(side, topic))
     }
 

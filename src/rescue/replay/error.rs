@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::replay::doubts::Doubt;
+use truemirror_domain::replay::warnings::ReplayWarning;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::cluster::ClusterError;
@@ -30,7 +30,7 @@ pub enum ReplayError {
         partition: TopicPartition,
         source: Box<EndsError>,
     },
-    #[error("{cluster} does not describe the topic {topic}: {code}{}", rights_hint(*code))]
+    #[error("{cluster} does not describe the topic {topic}: {code}{}", permissions_hint(*code))]
     Hidden {
         cluster: Arc<str>,
         topic: Arc<str>,
@@ -78,9 +78,9 @@ pub enum ReplayError {
     #[error(
         "the topic is compacted, and an old value could overwrite a newer one: {}. \
          --risk-old-values sends the records anyway",
-        Vec::from_iter(.0.iter().map(Doubt::to_string)).join("; ")
+        Vec::from_iter(.0.iter().map(ReplayWarning::to_string)).join("; ")
     )]
-    Doubts(Vec<Doubt>),
+    Warnings(Vec<ReplayWarning>),
     #[error(
         "some records from an earlier replay exist only on {standby}, and they must be sent first; \
          let the mirror repair the topic there (see truemirror status), and try again"
@@ -117,7 +117,7 @@ impl From<ProducerError> for ReplayError {
     }
 }
 
-fn rights_hint(code: ErrorCode) -> String {
+fn permissions_hint(code: ErrorCode) -> String {
     match code {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED
         | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => format!("; {GRANTS}"),
@@ -144,7 +144,7 @@ fn transaction_remedy(error: &ProducerError) -> String {
         }
         ProducerError::TimeoutTooLow => "; raise it, and try again".to_owned(),
         ProducerError::Refused { code, .. } | ProducerError::BatchRefused { code, .. } => {
-            rights_hint(*code)
+            permissions_hint(*code)
         }
         ProducerError::Unavailable { .. } => {
             "; a replay needs enough in-sync replicas, including for __transaction_state".to_owned()

@@ -25,7 +25,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
-use super::place::{NamedCluster, PATIENCE, PAUSE, Place};
+use super::place::{ClusterTopic, NamedCluster, PAUSE, RETRY_TIMEOUT};
 
 /// The journal also works with create times, if a policy rejects this config.
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
@@ -96,7 +96,7 @@ pub(super) struct Sent {
 }
 
 impl Entry {
-    pub(super) fn new(target: &Place, rescue: &Place, step: Step) -> Self {
+    pub(super) fn new(target: &ClusterTopic, rescue: &ClusterTopic, step: Step) -> Self {
         Self {
             topic: target.topic.to_string(),
             rescue_topic: rescue.topic.to_string(),
@@ -131,7 +131,7 @@ fn is_recorded_as(listed: TopicId, hexadecimal: &str) -> bool {
 
 /// How far to read a journal that has an open transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum ReadUpTo {
     /// Stop at that transaction, which may miss the newest entries.
     Decided,
     /// Wait for that transaction to end.
@@ -158,7 +158,7 @@ pub(super) struct Transaction<'j> {
 }
 
 impl Transaction<'_> {
-    pub(super) fn is_of(&self, rescue: &Place) -> bool {
+    pub(super) fn is_of(&self, rescue: &ClusterTopic) -> bool {
         self.stored.entry.is_of(&rescue.topic, rescue.topic_id)
     }
 
@@ -166,7 +166,7 @@ impl Transaction<'_> {
         self.stored.cluster_id == site.cluster.cluster_id()
     }
 
-    pub(super) fn is_older_than(&self, rescue: &Place) -> bool {
+    pub(super) fn is_older_than(&self, rescue: &ClusterTopic) -> bool {
         match self.sent.rescue_topics.as_slice() {
             [] => *self.sent.newest_rescue_topic < *rescue.topic,
             known => known.iter().all(|name| **name != *rescue.topic),
@@ -174,19 +174,22 @@ impl Transaction<'_> {
     }
 
     /// True if the records were in the log from which `rescue` was filled later.
-    pub(super) fn may_be_in(&self, rescue: &Place) -> bool {
+    pub(super) fn may_be_in(&self, rescue: &ClusterTopic) -> bool {
         self.went_to(&rescue.site) && self.is_older_than(rescue)
     }
 }
 
 impl Journal {
     /// The journal topic of a cluster, if it has one.
-    pub(super) async fn find(site: &NamedCluster) -> Result<Option<Place>, ReplayError> {
+    pub(super) async fn find(site: &NamedCluster) -> Result<Option<ClusterTopic>, ReplayError> {
         site.describe(JOURNAL_TOPIC).await
     }
 
     /// The journal topic of a cluster, which is created if it is missing.
-    pub(super) async fn create(site: &NamedCluster, replicas: i16) -> Result<Place, ReplayError> {
+    pub(super) async fn create(
+        site: &NamedCluster,
+        replicas: i16,
+    ) -> Result<ClusterTopic, ReplayError> {
         if let Some(place) = Self::find(site).await? {
             return Ok(place);
         }
@@ -217,7 +220,7 @@ impl Journal {
         }
 
         // Brokers learn of the topic a moment later.
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             let found = Self::find(site).await;
             if let Ok(Some(place)) = found {
@@ -233,18 +236,26 @@ impl Journal {
 
     /// Adds the entries of a cluster, if it has a journal.
     #[boxed]
-    pub async fn read_at(&mut self, site: &NamedCluster, reach: Reach) -> Result<(), ReplayError> {
+    pub async fn read_at(
+        &mut self,
+        site: &NamedCluster,
+        reach: ReadUpTo,
+    ) -> Result<(), ReplayError> {
         match Self::find(site).await? {
             Some(place) => self.read(&place, reach).await,
             None => Ok(()),
         }
     }
 
-    pub(super) async fn read(&mut self, place: &Place, reach: Reach) -> Result<(), ReplayError> {
+    pub(super) async fn read(
+        &mut self,
+        place: &ClusterTopic,
+        reach: ReadUpTo,
+    ) -> Result<(), ReplayError> {
         let bounds = place.bounds(0).await?;
         let end = match reach {
-            Reach::Decided => bounds.stable,
-            Reach::Everything => bounds.end,
+            ReadUpTo::Decided => bounds.stable,
+            ReadUpTo::Everything => bounds.end,
         };
 
         let mut reader = place.log(0).read(bounds.start..end, ReadCommitted);
@@ -272,7 +283,7 @@ impl Journal {
 
     /// True if a replay has recorded its progress in a journal that no longer exists. `other_journal`
     /// is the id of the journal on the cluster that does not have the rescue topic.
-    pub fn has_lost_progress(&self, rescue: &Place, other_journal: Option<TopicId>) -> bool {
+    pub fn has_lost_progress(&self, rescue: &ClusterTopic, other_journal: Option<TopicId>) -> bool {
         let journals =
             self.steps_of(&rescue.topic, rescue.topic_id)
                 .filter_map(|step| match step {
@@ -286,7 +297,7 @@ impl Journal {
 
     /// True if a replay has sent records of this rescue topic, or of another one that can have the
     /// same records.
-    pub(super) fn has_sent_since(&self, rescue: &Place) -> bool {
+    pub(super) fn has_sent_since(&self, rescue: &ClusterTopic) -> bool {
         let mut transactions =
             (0..rescue.partitions).flat_map(|index| self.transactions(rescue, index));
         transactions.any(|transaction| !transaction.is_older_than(rescue))
@@ -301,7 +312,7 @@ impl Journal {
 
     /// The transactions into one partition of the topic of `rescue`, from all its rescue topics.
     /// Those of one cluster are in chronological order.
-    pub(super) fn transactions(&self, rescue: &Place, index: i32) -> Vec<Transaction<'_>> {
+    pub(super) fn transactions(&self, rescue: &ClusterTopic, index: i32) -> Vec<Transaction<'_>> {
         // The topic of an entry will not do: a prefix gives it another name at each cluster.
         let topic = rescued_topic(&rescue.topic, []);
 
@@ -318,7 +329,7 @@ impl Journal {
     }
 
     /// The offset in a rescue partition at which its replay resumes.
-    pub(super) fn position(&self, rescue: &Place, index: i32) -> i64 {
+    pub(super) fn position(&self, rescue: &ClusterTopic, index: i32) -> i64 {
         position_after(&self.transactions(rescue, index), rescue)
     }
 
@@ -328,7 +339,12 @@ impl Journal {
     /// If a replay has written to their cluster between both rescues, a record that was sent before
     /// the second rescue can have landed at its old offset. `rescue` then has it because it was
     /// lost again.
-    pub(super) fn first_twin(&self, sibling: &Place, rescue: &Place, index: i32) -> i64 {
+    pub(super) fn first_possible_duplicate(
+        &self,
+        sibling: &ClusterTopic,
+        rescue: &ClusterTopic,
+        index: i32,
+    ) -> i64 {
         let mut older = self.transactions(rescue, index);
         older.retain(|transaction| transaction.is_older_than(rescue));
 
@@ -343,7 +359,7 @@ impl Journal {
     }
 }
 
-fn position_after(transactions: &[Transaction<'_>], rescue: &Place) -> i64 {
+fn position_after(transactions: &[Transaction<'_>], rescue: &ClusterTopic) -> i64 {
     let own = transactions.iter().filter(|one| one.is_of(rescue));
     own.map(|one| one.sent.position).max().unwrap_or(0)
 }

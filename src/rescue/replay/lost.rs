@@ -15,7 +15,7 @@ use truemirror_kafka::records::reader::VisibleBatch;
 use super::error::ReplayError;
 use super::journal::{Journal, Transaction};
 use super::originals::Run;
-use super::place::{Place, Route};
+use super::place::{ClusterTopic, Route};
 
 /// The old offsets of a rescue partition at which replays had put records, each with the
 /// [origin](super::journal::Sent::origin) of these records.
@@ -26,7 +26,11 @@ pub(super) struct LostAgain<'j> {
 impl<'j> LostAgain<'j> {
     /// `runs` are parts of `rescue`, and `transactions` are the journal's entries for their
     /// partition.
-    pub(super) fn find(transactions: &[Transaction<'j>], rescue: &Place, runs: &[Run]) -> Self {
+    pub(super) fn find(
+        transactions: &[Transaction<'j>],
+        rescue: &ClusterTopic,
+        runs: &[Run],
+    ) -> Self {
         let mut spans = Vec::new();
         for Transaction { sent, .. } in transactions.iter().filter(|one| one.may_be_in(rescue)) {
             for range in &sent.offsets {
@@ -53,7 +57,7 @@ impl<'j> LostAgain<'j> {
 pub(super) async fn check_order(
     journal: &Journal,
     route: &Route,
-    rescue: &Place,
+    rescue: &ClusterTopic,
     index: i32,
 ) -> Result<(), ReplayError> {
     let mut transactions = journal.transactions(rescue, index);
@@ -130,7 +134,7 @@ async fn is_only_at_standby(
 }
 
 async fn batch_at(
-    place: &Place,
+    place: &ClusterTopic,
     index: i32,
     offset: i64,
 ) -> Result<Option<VisibleBatch>, ReplayError> {

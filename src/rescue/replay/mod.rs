@@ -24,22 +24,22 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::replay::doubts::{Doubt, Fork, RecordedStop};
 use truemirror_domain::replay::keys::{NewerKeys, RescuedKeys};
+use truemirror_domain::replay::warnings::{DivergencePoint, RecordedStop, ReplayWarning};
 use truemirror_host::{boxed, wall_clock_ms};
 use truemirror_kafka::offsets::times::look_up;
 
 pub use self::error::ReplayError;
-pub use self::journal::{Journal, Reach};
+pub use self::journal::{Journal, ReadUpTo};
 use self::journal::{Replayed, Step, Transaction};
 use self::lost::{LostAgain, check_order};
 use self::originals::{Rescued, Run};
 use self::partition::{KeyWatch, PartitionReplay};
 use self::place::Bounds;
-pub use self::place::{NamedCluster, Place, Route};
+pub use self::place::{ClusterTopic, NamedCluster, Route};
 use self::receipt::Receipt;
-pub use self::report::{Progress, RacedKey, ReplaySummary, RescuePosition};
-pub use self::samples::are_computed_again;
+pub use self::report::{ConcurrentlyWrittenKey, Progress, ReplaySummary, RescuePosition};
+pub use self::samples::are_produced_again;
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
 
@@ -49,7 +49,7 @@ const QUIET_TIME: Duration = Duration::from_secs(3);
 /// Another rescue topic of the same topic. An interrupted repair can have saved a record in both.
 #[derive(Clone, Debug)]
 pub struct Sibling {
-    pub place: Place,
+    pub place: ClusterTopic,
     /// See [`Replay::kept_from`].
     pub kept_from: BTreeMap<i32, i64>,
     /// This call replays it first.
@@ -58,7 +58,7 @@ pub struct Sibling {
 
 /// What a replay does if there are warnings about a compacted topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnDoubt {
+pub enum OnWarning {
     Refuse,
     Send,
 }
@@ -66,7 +66,7 @@ pub enum OnDoubt {
 /// The replay of one rescue topic.
 #[derive(Debug)]
 pub struct Replay {
-    pub rescue: Place,
+    pub rescue: ClusterTopic,
     pub route: Route,
     pub siblings: Vec<Sibling>,
     /// By partition: the old offset from which the rescued records have stayed in their topic. They
@@ -76,7 +76,7 @@ pub struct Replay {
     pub stops: BTreeMap<i32, RecordedStop>,
     /// The number of replicas of a new journal, if the cluster has so many brokers.
     pub journal_replicas: i16,
-    pub on_doubt: OnDoubt,
+    pub on_warning: OnWarning,
 }
 
 /// A rescue partition after the first read.
@@ -87,7 +87,7 @@ struct Surveyed {
     resume_at: i64,
     has_work: bool,
     /// Only a compacted topic needs it.
-    fork: Option<Fork>,
+    fork: Option<DivergencePoint>,
 }
 
 /// A rescue topic after the first read.
@@ -153,7 +153,7 @@ impl Prepared<'_> {
         // The markers follow the response to a commit. This read waits for the last one, so that a
         // `status` right after the command sees the entry.
         Journal::default()
-            .read(&self.session.journal, Reach::Everything)
+            .read(&self.session.journal, ReadUpTo::Everything)
             .await?;
 
         if let Some(receipt) = &mut self.receipt
@@ -176,7 +176,7 @@ impl Replay {
         let configs = self.inspect_target(outcome).await?;
         let mut journal = Journal::default();
         for site in [&self.route.target.site, &self.route.standby] {
-            journal.read_at(site, Reach::Decided).await?;
+            journal.read_at(site, ReadUpTo::Decided).await?;
         }
 
         let survey = self.survey(configs, &journal, outcome, progress).await?;
@@ -219,7 +219,7 @@ impl Replay {
         // A call from before the last failover can still be writing to the standby.
         if let Some(place) = Journal::find(&self.route.standby).await? {
             Session::take_producer(&self.route.standby, &self.route.standby_topic).await?;
-            journal.read(&place, Reach::Everything).await?;
+            journal.read(&place, ReadUpTo::Everything).await?;
         }
 
         let active = &self.route.target.site;
@@ -228,7 +228,7 @@ impl Replay {
             .max(self.route.target.replication_factor);
         let place = Journal::create(active, replicas).await?;
         let producer = Session::take_producer(active, &self.route.target.topic).await?;
-        journal.read(&place, Reach::Everything).await?;
+        journal.read(&place, ReadUpTo::Everything).await?;
 
         Ok(Session {
             producer,
@@ -268,7 +268,7 @@ impl Replay {
             target::check_retention(target, retention, oldest_ms)?;
         }
         outcome.gets_first_markers = !samples::has_markers(target).await?;
-        outcome.is_computed_again = are_computed_again(&self.rescue, target, journal).await?;
+        outcome.is_produced_again = are_produced_again(&self.rescue, target, journal).await?;
 
         let Some(tombstones_kept) = configs.tombstones_kept else {
             return Ok(survey);
@@ -284,14 +284,14 @@ impl Replay {
         }
         if survey.partitions.iter().any(|partition| partition.has_work) {
             sleep_until(quiet_at).await;
-            doubts.extend(self.doubts_of_topic(&active_before).await?);
+            doubts.extend(self.topic_warnings(&active_before).await?);
         }
 
         let doubts = Vec::from_iter(doubts);
-        if self.on_doubt == OnDoubt::Refuse && !doubts.is_empty() {
-            return Err(ReplayError::Doubts(doubts));
+        if self.on_warning == OnWarning::Refuse && !doubts.is_empty() {
+            return Err(ReplayError::Warnings(doubts));
         }
-        outcome.accepted_doubts = doubts;
+        outcome.accepted_warnings = doubts;
         Ok(survey)
     }
 
@@ -344,7 +344,7 @@ impl Replay {
         })
     }
 
-    async fn fork(&self, partition: &Surveyed) -> Result<Option<Fork>, ReplayError> {
+    async fn fork(&self, partition: &Surveyed) -> Result<Option<DivergencePoint>, ReplayError> {
         let runs = partition.runs.iter();
         let Some(first) = runs.min_by_key(|run| run.old_offsets.start()) else {
             return Ok(None);
@@ -364,7 +364,7 @@ impl Replay {
         .await;
         let later = later.map_err(Box::new)?;
 
-        Ok(Some(Fork {
+        Ok(Some(DivergencePoint {
             stop: self.stops.get(&index).copied(),
             first_rescued_offset: *first.old_offsets.start(),
             first_rescued_ms: first.first_ms,
@@ -376,17 +376,17 @@ impl Replay {
 
     /// The warnings that concern all partitions. `before` has the offsets of the active logs from a
     /// moment ago.
-    async fn doubts_of_topic(&self, before: &[Bounds]) -> Result<Vec<Doubt>, ReplayError> {
+    async fn topic_warnings(&self, before: &[Bounds]) -> Result<Vec<ReplayWarning>, ReplayError> {
         let now = self.route.target.all_bounds().await?;
         let is_written =
             |(before, now): (&Bounds, &Bounds)| now.end != before.end || now.stable < now.end;
 
         let mut doubts = Vec::new();
         if before.iter().zip(&now).any(is_written) {
-            doubts.push(Doubt::ProducersWrite);
+            doubts.push(ReplayWarning::ProducersWrite);
         }
         if self.route.target.partitions > self.rescue.partitions {
-            doubts.push(Doubt::PartitionsAdded);
+            doubts.push(ReplayWarning::PartitionsAdded);
         }
         Ok(doubts)
     }
@@ -460,13 +460,14 @@ impl Replay {
             } else {
                 journal.position(place, index)
             };
-            let first_twin = journal.first_twin(place, &self.rescue, index);
-            if index >= place.partitions || handled_end <= first_twin {
+            let first_possible_duplicate =
+                journal.first_possible_duplicate(place, &self.rescue, index);
+            if index >= place.partitions || handled_end <= first_possible_duplicate {
                 continue;
             }
 
             let bounds = place.bounds(index).await?;
-            let positions = bounds.start.max(first_twin)..bounds.end.min(handled_end);
+            let positions = bounds.start.max(first_possible_duplicate)..bounds.end.min(handled_end);
             let handled = Run::all(&place.log(index), positions, |_| {}).await?;
 
             // No replay has sent the kept records, and a later repair can have removed them.

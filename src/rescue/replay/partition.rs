@@ -12,8 +12,8 @@ use super::error::ReplayError;
 use super::journal::{Replayed, Writer};
 use super::lost::LostAgain;
 use super::originals::{Finder, Rescued, Run};
-use super::place::{Bounds, Place};
-use super::report::{Progress, RacedKey, ReplaySummary, RescuePosition};
+use super::place::{Bounds, ClusterTopic};
+use super::report::{ConcurrentlyWrittenKey, Progress, ReplaySummary, RescuePosition};
 use super::sender::Sender;
 
 /// Follows the active log of a compacted partition from the failover on.
@@ -27,7 +27,12 @@ pub(super) struct KeyWatch<'k> {
 
 impl KeyWatch<'_> {
     /// Waits for open transactions below `end`.
-    async fn read_to(&mut self, target: &Place, index: i32, end: i64) -> Result<(), ReplayError> {
+    async fn read_to(
+        &mut self,
+        target: &ClusterTopic,
+        index: i32,
+        end: i64,
+    ) -> Result<(), ReplayError> {
         let mut reader = target.log(index).read(self.offset..end, ReadCommitted);
         while let Some(batch) = reader.next().await? {
             let is_replayed = self.replayed.in_batch(&batch);
@@ -47,7 +52,7 @@ impl KeyWatch<'_> {
 
 /// The decision about a rescued record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum RecordAction {
     AlreadyThere,
     RescuedTwice,
     Superseded,
@@ -55,14 +60,14 @@ enum Fate {
 }
 
 /// The logs that may already contain the records of one run.
-struct Twins {
+struct DuplicateFinders {
     active: Finder,
     rescued: Vec<Finder>,
 }
 
 /// One partition of a replay.
 pub(super) struct PartitionReplay<'p, 'r> {
-    pub(super) target: &'p Place,
+    pub(super) target: &'p ClusterTopic,
     pub(super) index: i32,
     /// The active log when the work on this partition begins.
     pub(super) active: Bounds,
@@ -113,7 +118,7 @@ impl PartitionReplay<'_, '_> {
     }
 
     async fn replay_run(&mut self, run: &Run) -> Result<(), ReplayError> {
-        let mut twins = self.twins_of(run);
+        let mut duplicates = self.duplicate_finders(run);
         let mut reader = run.read();
         while let Some(Rescued { position, original }) = reader.next().await? {
             self.progress.count_handled();
@@ -122,7 +127,7 @@ impl PartitionReplay<'_, '_> {
             // A kept record is newer than all records to send, so the watch counts it as a
             // client's.
             let is_kept = original.offset >= self.kept_from;
-            let is_there = !is_kept && twins.active.has(&original).await?;
+            let is_there = !is_kept && duplicates.active.has(&original).await?;
             if is_there && let (Some(watch), Some(key)) = (&mut self.watch, &original.key) {
                 watch.keys.was_rescued(key, original.offset);
             }
@@ -131,12 +136,12 @@ impl PartitionReplay<'_, '_> {
             }
 
             self.note_origin(position, &original).await?;
-            let fate = if is_there || is_kept {
-                Fate::AlreadyThere
+            let action = if is_there || is_kept {
+                RecordAction::AlreadyThere
             } else {
-                self.fate_of_missing(&original, &mut twins).await?
+                self.action_for_missing(&original, &mut duplicates).await?
             };
-            self.carry_out(fate, position, original).await?;
+            self.carry_out(action, position, original).await?;
 
             if self.sender.as_ref().is_some_and(Sender::is_due) {
                 self.flush(position.saturating_add(1)).await?;
@@ -165,7 +170,7 @@ impl PartitionReplay<'_, '_> {
         Ok(())
     }
 
-    fn twins_of(&self, run: &Run) -> Twins {
+    fn duplicate_finders(&self, run: &Run) -> DuplicateFinders {
         let start = self.active.start.max(*run.old_offsets.start());
         let end = self
             .active
@@ -174,46 +179,46 @@ impl PartitionReplay<'_, '_> {
         let log = self.target.log(self.index);
 
         let overlapping = self.handled_runs.iter().filter(|other| other.overlaps(run));
-        Twins {
+        DuplicateFinders {
             active: Finder::in_active_log(&log, start..end, self.sent_before.clone()),
             rescued: overlapping.map(Finder::in_run).collect(),
         }
     }
 
     /// The fate of a record that the active log does not have at its old offset.
-    async fn fate_of_missing(
+    async fn action_for_missing(
         &mut self,
         original: &Record,
-        twins: &mut Twins,
-    ) -> Result<Fate, ReplayError> {
-        for finder in &mut twins.rescued {
+        duplicates: &mut DuplicateFinders,
+    ) -> Result<RecordAction, ReplayError> {
+        for finder in &mut duplicates.rescued {
             if finder.has(original).await? {
-                return Ok(Fate::RescuedTwice);
+                return Ok(RecordAction::RescuedTwice);
             }
         }
 
         if let (Some(watch), Some(key)) = (&mut self.watch, &original.key)
-            && watch.keys.prevails(key)
+            && watch.keys.keeps_newer_record(key)
         {
-            return Ok(Fate::Superseded);
+            return Ok(RecordAction::Superseded);
         }
-        Ok(Fate::Send)
+        Ok(RecordAction::Send)
     }
 
     async fn carry_out(
         &mut self,
-        fate: Fate,
+        action: RecordAction,
         position: i64,
         original: Record,
     ) -> Result<(), ReplayError> {
-        match fate {
-            Fate::AlreadyThere => self.outcome.already_there += 1,
-            Fate::RescuedTwice => self.outcome.rescued_twice += 1,
-            Fate::Superseded => self.outcome.note_superseded(RescuePosition {
+        match action {
+            RecordAction::AlreadyThere => self.outcome.already_there += 1,
+            RecordAction::RescuedTwice => self.outcome.rescued_twice += 1,
+            RecordAction::Superseded => self.outcome.note_superseded(RescuePosition {
                 partition: self.index,
                 offset: position,
             }),
-            Fate::Send => {
+            RecordAction::Send => {
                 self.outcome.not_compared += u64::from(original.offset < self.active.start);
                 self.outcome.note_payload(original.key.as_deref());
                 self.outcome.note_payload(original.value.as_deref());
@@ -268,11 +273,14 @@ impl PartitionReplay<'_, '_> {
         }
 
         self.outcome.kept_keys += watch.keys.kept();
-        let raced = watch.keys.raced().map(|(key, offset)| RacedKey {
-            key: describe_part(Some(&Bytes::copy_from_slice(key))),
-            partition: self.index,
-            offset,
-        });
+        let raced = watch
+            .keys
+            .raced()
+            .map(|(key, offset)| ConcurrentlyWrittenKey {
+                key: describe_part(Some(&Bytes::copy_from_slice(key))),
+                partition: self.index,
+                offset,
+            });
         self.outcome.raced_keys.extend(raced);
         Ok(())
     }

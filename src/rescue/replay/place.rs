@@ -18,7 +18,7 @@ use super::error::ReplayError;
 
 /// The longest wait for a leader, and for the end of a transaction that precedes the records to
 /// read. It exceeds the transaction timeout of a killed replay.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between two leader lookups.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
@@ -32,10 +32,10 @@ pub struct NamedCluster {
 
 impl NamedCluster {
     /// A topic of a listing of this cluster.
-    pub fn listed(&self, listing: &Metadata, topic: &str) -> Option<Place> {
+    pub fn listed(&self, listing: &Metadata, topic: &str) -> Option<ClusterTopic> {
         let (name, described) = listing.topics.get_key_value(topic)?;
         let partitions = i32::try_from(described.partitions.len()).ok()?;
-        (partitions > 0).then(|| Place {
+        (partitions > 0).then(|| ClusterTopic {
             site: self.clone(),
             topic: Arc::clone(name),
             topic_id: described.topic_id,
@@ -46,7 +46,7 @@ impl NamedCluster {
 
     /// `None` only if the cluster says that it has no such topic. A listing would also leave out a
     /// topic that we may not describe.
-    pub(super) async fn describe(&self, topic: &str) -> Result<Option<Place>, ReplayError> {
+    pub(super) async fn describe(&self, topic: &str) -> Result<Option<ClusterTopic>, ReplayError> {
         let names = Topics::Named(vec![topic.into()]);
         let metadata = self.cluster.refresh(names).await?;
         if let Some(place) = self.listed(&metadata, topic) {
@@ -71,7 +71,7 @@ impl NamedCluster {
 
 /// A topic on a particular cluster.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ClusterTopic {
     pub site: NamedCluster,
     pub topic: Arc<str>,
     pub topic_id: TopicId,
@@ -83,13 +83,13 @@ pub struct Place {
 #[derive(Debug)]
 pub struct Route {
     /// The topic at the active cluster.
-    pub target: Place,
+    pub target: ClusterTopic,
     /// The other cluster. It has a journal if it was active during an earlier call.
     pub standby: NamedCluster,
     /// The name of the topic there.
     pub standby_topic: Arc<str>,
     /// All rescue topics of the topic on both clusters, in chronological order.
-    pub rescue_topics: Vec<Place>,
+    pub rescue_topics: Vec<ClusterTopic>,
 }
 
 /// The offsets of one log. The ends are exclusive.
@@ -102,7 +102,7 @@ pub(super) struct Bounds {
     pub(super) end: i64,
 }
 
-impl Place {
+impl ClusterTopic {
     /// True for the same topic at the same cluster.
     pub fn is_same(&self, other: &Self) -> bool {
         self.topic == other.topic
@@ -118,7 +118,7 @@ impl Place {
         let cluster = &self.site.cluster;
         Log::new(cluster, &self.partition(index), self.topic_id)
             .with_timeout(cluster.options().request_timeout)
-            .with_patience(PATIENCE)
+            .with_retry_timeout(RETRY_TIMEOUT)
     }
 
     /// The sum of the high watermarks. For a rescue topic, this is the number of records that it
@@ -153,7 +153,7 @@ impl Place {
         let kinds = [LogStart, LastStable, HighWatermark];
         let log_ends = LogEnds::new(cluster, Lane::Compare, timeout, kinds);
 
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             let responses = log_ends.of_all(partitions).await.into_iter();
             let bounds = responses.map(|(partition, offsets)| match offsets {

@@ -12,7 +12,7 @@ use truemirror_domain::types::TopicId;
 
 use super::error::ReplayError;
 use super::journal::{Journal, Step};
-use super::place::{PAUSE, Place, Route};
+use super::place::{ClusterTopic, PAUSE, Route};
 use super::sender::Session;
 
 /// The time for the mirror to copy the replayed records.
@@ -24,7 +24,7 @@ impl<'r> Receipt<'r> {
     /// `progress_in` is the id of the journal on the active cluster.
     pub(super) async fn begin(
         route: &'r Route,
-        rescue: &'r Place,
+        rescue: &'r ClusterTopic,
         replicas: i16,
         progress_in: TopicId,
     ) -> Result<Self, ReplayError> {

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::Serialize;
-use truemirror_domain::replay::doubts::Doubt;
+use truemirror_domain::replay::warnings::ReplayWarning;
 
 /// The result of a replay or of its preview. An error leaves it at the point of the error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -25,10 +25,10 @@ pub struct ReplaySummary {
     pub kept_keys: usize,
     /// The records to send whose original offsets are before the active log's start offset.
     pub not_compared: u64,
-    pub raced_keys: Vec<RacedKey>,
+    pub raced_keys: Vec<ConcurrentlyWrittenKey>,
     /// The risks of a compacted topic that the operator has accepted.
     #[serde(skip)]
-    pub accepted_doubts: Vec<Doubt>,
+    pub accepted_warnings: Vec<ReplayWarning>,
     /// The topic has `message.timestamp.type=LogAppendTime`.
     #[serde(skip)]
     pub gets_new_timestamps: bool,
@@ -40,7 +40,7 @@ pub struct ReplaySummary {
     pub gets_first_markers: bool,
     /// The topic has records with the keys and values of the first rescued ones.
     #[serde(skip)]
-    pub is_computed_again: bool,
+    pub is_produced_again: bool,
     /// Why the cluster of the rescue topic has no proof of the complete replay.
     #[serde(skip)]
     pub missing_receipt: Option<String>,
@@ -71,7 +71,7 @@ pub struct RescuePosition {
 
 /// A key for which a replayed record landed after a newer record that a client wrote concurrently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct RacedKey {
+pub struct ConcurrentlyWrittenKey {
     pub key: String,
     pub partition: i32,
     /// The offset of the newer record.

@@ -10,7 +10,7 @@ use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use super::error::ReplayError;
 use super::journal::Journal;
 use super::originals::RescueReader;
-use super::place::Place;
+use super::place::ClusterTopic;
 
 const SAMPLED_PARTITIONS: usize = 4;
 const SAMPLED_RECORDS: i64 = 20;
@@ -22,7 +22,7 @@ const SEARCHED_BYTES: usize = 1 << 20;
 const TAIL_OFFSETS: i64 = 100;
 
 /// True if the topic is known to have transaction markers, so its consumers can deal with them.
-pub(super) async fn has_markers(target: &Place) -> Result<bool, ReplayError> {
+pub(super) async fn has_markers(target: &ClusterTopic) -> Result<bool, ReplayError> {
     let mut partitions = Vec::from_iter((0..).zip(target.all_bounds().await?));
     partitions.retain(|(_, bounds)| bounds.start < bounds.stable);
     partitions.truncate(SAMPLED_PARTITIONS);
@@ -51,9 +51,9 @@ pub(super) async fn has_markers(target: &Place) -> Result<bool, ReplayError> {
 /// A group repeats its lost output right after the failover. Output that differs from run to run is
 /// not recognised, and nor is any after a replay has begun, whose records look the same.
 #[boxed]
-pub async fn are_computed_again(
-    rescue: &Place,
-    active: &Place,
+pub async fn are_produced_again(
+    rescue: &ClusterTopic,
+    active: &ClusterTopic,
     journal: &Journal,
 ) -> Result<bool, ReplayError> {
     if journal.has_sent_since(rescue) {

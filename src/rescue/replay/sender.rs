@@ -15,7 +15,7 @@ use truemirror_wire::records::Record;
 
 use super::error::ReplayError;
 use super::journal::{Entry, Sent, Step};
-use super::place::{NamedCluster, Place, Route};
+use super::place::{ClusterTopic, NamedCluster, Route};
 use crate::batch::Batcher;
 
 /// A transaction ends after so many batches, or at this age. read_committed consumers of the
@@ -26,9 +26,9 @@ const TRANSACTION_AGE: Duration = Duration::from_secs(2);
 /// The producer of a replay, with the topics of its transactions.
 pub(super) struct Session<'r> {
     pub(super) producer: TransactionalProducer,
-    pub(super) journal: Place,
+    pub(super) journal: ClusterTopic,
     pub(super) route: &'r Route,
-    pub(super) rescue: &'r Place,
+    pub(super) rescue: &'r ClusterTopic,
 }
 
 impl Session<'_> {

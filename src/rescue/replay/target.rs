@@ -13,7 +13,7 @@ use truemirror_kafka::admin::{describe_configs, effective};
 use truemirror_kafka::cluster::Lane;
 
 use super::error::ReplayError;
-use super::place::Place;
+use super::place::ClusterTopic;
 
 /// The topic configs that affect a replay.
 #[derive(Clone, Copy, Debug)]
@@ -25,14 +25,14 @@ pub(super) struct TargetConfigs {
 }
 
 /// Reads the topic's configs. Fails if truemirror lacks a permission on the topic.
-pub(super) async fn inspect(target: &Place) -> Result<TargetConfigs, ReplayError> {
+pub(super) async fn inspect(target: &ClusterTopic) -> Result<TargetConfigs, ReplayError> {
     let cluster = &target.site.cluster;
     let connection = cluster.any(Lane::Control).await.map_err(undescribed)?;
     let timeout = cluster.options().request_timeout;
     let topics = from_ref(&target.topic);
 
-    let rights = allowed(&connection, topics, timeout).await;
-    if let Some(bits) = rights.map_err(undescribed)?.get(&target.topic) {
+    let permissions = allowed(&connection, topics, timeout).await;
+    if let Some(bits) = permissions.map_err(undescribed)?.get(&target.topic) {
         let operations = missing(*bits, &[WRITE, READ, DESCRIBE_CONFIGS]).join(", ");
         if !operations.is_empty() {
             return Err(ReplayError::Denied { operations });
@@ -54,7 +54,7 @@ pub(super) async fn inspect(target: &Place) -> Result<TargetConfigs, ReplayError
 
 /// Fails if the topic would soon delete a record with this timestamp.
 pub(super) fn check_retention(
-    target: &Place,
+    target: &ClusterTopic,
     retention: Retention,
     oldest_ms: i64,
 ) -> Result<(), ReplayError> {

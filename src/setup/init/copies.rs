@@ -184,7 +184,7 @@ pub(super) fn copy_names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
 }
 
 /// Warns of topics that several mirrors would copy to one name.
-pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
+pub(super) fn report_name_collisions(config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
     let by_mirror: Vec<_> = config
         .mirrors
         .iter()

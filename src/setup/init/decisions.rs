@@ -126,7 +126,7 @@ pub(super) fn new_topics(draft: &Draft) -> String {
 pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     let name = &cluster.name;
     let keys = cluster.takeover.as_ref()?;
-    if keys.admits_anybody() {
+    if keys.allows_anonymous() {
         return Some(format!(
             "The takeover.bind port at {name} serves records without authentication: allow only \
              the brokers to reach it."

@@ -28,7 +28,7 @@ impl Missing<'_> {
         let name = &self.peer.name;
         match missing_setting {
             MissingSetting::Tls => self.keys.tls = true,
-            MissingSetting::Authority => self.ask_for_authority()?,
+            MissingSetting::CaChoice => self.ask_for_ca()?,
             MissingSetting::Certificate => self.ask_for_certificate()?,
             MissingSetting::KeyPassword => self.ask_for_key_password()?,
             // The broker has not checked the username and password yet, so keep them.
@@ -51,7 +51,7 @@ impl Missing<'_> {
         Ok(())
     }
 
-    fn ask_for_authority(&mut self) -> Result<(), InitError> {
+    fn ask_for_ca(&mut self) -> Result<(), InitError> {
         let name = &self.peer.name;
         let question = format!("CA certificate file for {name} (PEM), or a trust store");
         let default = self.earlier_answer(&["ca_file", "truststore_file"]);

@@ -266,7 +266,7 @@ async fn report_import(
     drafts: &[Draft],
     destination: &Detected,
 ) -> Result<(), InitError> {
-    copies::report_rivals(config, drafts)?;
+    copies::report_name_collisions(config, drafts)?;
     for (mirror, draft) in config.mirrors.iter().zip(drafts) {
         copies::report(config, mirror, draft, destination).await?;
     }

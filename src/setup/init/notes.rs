@@ -4,7 +4,7 @@
 
 /// Whether the operator has to read a note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Weight {
+pub(super) enum Importance {
     /// Applications may see different behavior than before.
     Warning,
     Harmless,
@@ -12,7 +12,7 @@ pub(super) enum Weight {
 
 #[derive(Debug)]
 struct Note {
-    weight: Weight,
+    weight: Importance,
     /// Keys, lines or connectors.
     subjects: Vec<String>,
     reason: String,
@@ -24,11 +24,11 @@ pub(super) struct Notes(Vec<Note>);
 
 impl Notes {
     pub(super) fn warn(&mut self, subject: &str, reason: &str) {
-        self.add(Weight::Warning, subject, reason);
+        self.add(Importance::Warning, subject, reason);
     }
 
     pub(super) fn mention(&mut self, subject: &str, reason: &str) {
-        self.add(Weight::Harmless, subject, reason);
+        self.add(Importance::Harmless, subject, reason);
     }
 
     /// Notes a key whose value an argument replaces.
@@ -36,7 +36,7 @@ impl Notes {
         self.warn(key, &format!("{flag} overrides its value"));
     }
 
-    pub(super) fn add(&mut self, weight: Weight, subject: &str, reason: &str) {
+    pub(super) fn add(&mut self, weight: Importance, subject: &str, reason: &str) {
         let mut notes = self.0.iter_mut();
         match notes.find(|note| note.weight == weight && note.reason == reason) {
             Some(note) => note.subjects.push(subject.to_owned()),
@@ -54,14 +54,14 @@ impl Notes {
             "WARNING: truemirror will behave differently from MirrorMaker 2 for these settings in \
              {files}"
         );
-        self.section(Weight::Warning, &warnings)
+        self.section(Importance::Warning, &warnings)
             + &self.section(
-                Weight::Harmless,
+                Importance::Harmless,
                 "Settings that are ignored or behave differently (no action needed)",
             )
     }
 
-    fn section(&self, weight: Weight, heading: &str) -> String {
+    fn section(&self, weight: Importance, heading: &str) -> String {
         let notes = self.0.iter().filter(|note| note.weight == weight);
         let lines: Vec<String> = notes.map(Note::line).collect();
         if lines.is_empty() {

@@ -48,12 +48,12 @@ pub(super) struct Requested {
 pub(super) fn request(args: &InitArgs) -> Result<Request, InitError> {
     let topics = Selection::of(&args.topics).included();
     match args.from.first() {
-        Some(path) => request_of_import(args, path, &topics),
-        None => Ok(request_of_arguments(args, topics)),
+        Some(path) => request_from_import(args, path, &topics),
+        None => Ok(request_from_arguments(args, topics)),
     }
 }
 
-fn request_of_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
+fn request_from_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
     let mirror = Requested {
         name: args.mirror.clone(),
         source: given(Side::Source, args),
@@ -74,7 +74,7 @@ fn request_of_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
 }
 
 /// `path` is the first file of MirrorMaker 2, and `topics` are the patterns of `--topics`.
-fn request_of_import(
+fn request_from_import(
     args: &InitArgs,
     path: &Path,
     topics: &[String],

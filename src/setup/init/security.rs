@@ -191,7 +191,7 @@ pub(super) enum MissingSetting {
     /// This SASL mechanism.
     Mechanism(&'static str),
     /// The certificate of the CA that signed the broker's certificate.
-    Authority,
+    CaChoice,
     /// A client certificate.
     Certificate,
     /// The password of the key in a store, which differs from that of the store.
@@ -205,7 +205,7 @@ impl MissingSetting {
             Self::Tls => &["protocol=SSL"],
             Self::Login => &["username=NAME", "password_file=FILE"],
             Self::Mechanism(_) => &["sasl_mechanism=NAME"],
-            Self::Authority => &["ca_file=FILE"],
+            Self::CaChoice => &["ca_file=FILE"],
             Self::Certificate => &["cert_file=FILE", "key_file=FILE"],
             Self::KeyPassword => &["key_password_file=FILE"],
         };
@@ -234,8 +234,8 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
             Some(MissingSetting::Tls)
         }
         ConnectError::Tls { source, .. } => match source {
-            TlsError::Certificate { .. } if source.may_lack_authority() => {
-                Some(MissingSetting::Authority)
+            TlsError::Certificate { .. } if source.may_be_untrusted_ca() => {
+                Some(MissingSetting::CaChoice)
             }
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
             TlsError::Files(_) => unusable_file(keys),
@@ -255,7 +255,7 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
 /// The setting with the file that cannot be used.
 fn unusable_file(keys: &Keys) -> Option<MissingSetting> {
     Some(match UnusablePart::of(&keys.security("").ok()?.tls?) {
-        UnusablePart::Authorities => MissingSetting::Authority,
+        UnusablePart::Ca => MissingSetting::CaChoice,
         UnusablePart::KeyPassword => MissingSetting::KeyPassword,
         UnusablePart::Identity => MissingSetting::Certificate,
     })
@@ -353,9 +353,9 @@ mod tests {
         };
         let good = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/subject.pem");
         for (known, wanted) in [
-            (with("/ca"), MissingSetting::Authority),
+            (with("/ca"), MissingSetting::CaChoice),
             (with(good), MissingSetting::Certificate),
-            (keys(&[("protocol", "SSL")]), MissingSetting::Authority),
+            (keys(&[("protocol", "SSL")]), MissingSetting::CaChoice),
         ] {
             assert_eq!(unusable_file(&known), Some(wanted));
         }
@@ -419,7 +419,7 @@ mod tests {
             (
                 tls(TlsError::Certificate { why: String::new() }),
                 &over_tls,
-                Some(MissingSetting::Authority),
+                Some(MissingSetting::CaChoice),
             ),
             (tls(refused), &over_tls, Some(MissingSetting::Certificate)),
             (tls(TlsError::NotTls), &over_tls, None),

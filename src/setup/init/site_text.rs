@@ -41,16 +41,16 @@ pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
 /// The sections that configure a pair.
 pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
     let active = &draft.source;
-    let mut way_back = String::new();
+    let mut reverse_mirror = String::new();
     if let Some(id) = &standby.metadata.cluster_id {
-        way_back = format!(
+        reverse_mirror = format!(
             "mirror.source.cluster_id = {}   # the id of {}\n",
             value(id),
             standby.name
         );
     }
     if active.is_on_this_host() && standby.is_on_this_host() {
-        way_back.push_str(
+        reverse_mirror.push_str(
             "# Both sites run on one host, so this one uses different ports.\n\
              listener.bind = \"127.0.0.1:9496\"\n\
              http.bind = \"127.0.0.1:9497\"\n",
@@ -66,7 +66,7 @@ fence_standby = {has_fence}
 # Both sites use this file. At {name}, source and destination are swapped. A [site] section overrides the settings above.
 # After a failover, truemirror repairs the standby automatically. With on_divergence = "fail", it removes no records.
 {standby_table}
-{active_table}{way_back}"#,
+{active_table}{reverse_mirror}"#,
         fence = decisions::write_fence(draft, standby),
         has_fence = decisions::has_write_fence(draft, standby),
         keep_deleted = keep_deleted_lines(draft),

@@ -59,7 +59,7 @@ impl TakeoverKeys {
     }
 
     /// True if the port accepts a peer with neither SASL credentials nor a client certificate.
-    pub(super) fn admits_anybody(&self) -> bool {
+    pub(super) fn allows_anonymous(&self) -> bool {
         !self.has_login() && self.tls.get("client_ca_file").is_none()
     }
 

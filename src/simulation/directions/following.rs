@@ -14,7 +14,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use truemirror_domain::failback::active::{Answer, SiteFacts, State};
-use truemirror_domain::failback::follower::{Follower, Outlook, SiteAnswer};
+use truemirror_domain::failback::follower::{Follower, FollowerStatus, SiteAnswer};
 use truemirror_domain::failback::planner::plan;
 use truemirror_domain::side::{BySide, Side};
 
@@ -38,7 +38,7 @@ enum Step {
     LoseStateTopic,
 }
 
-type Way = Vec<(usize, Step)>;
+type EventPath = Vec<(usize, Step)>;
 
 #[derive(Clone, Debug, Hash)]
 struct Followed {
@@ -99,7 +99,7 @@ impl Followed {
         self.follower.choice.as_ref().map(|choice| choice.cluster)
     }
 
-    fn poll(&mut self, sites: &[usize]) -> Result<Outlook, &'static str> {
+    fn poll(&mut self, sites: &[usize]) -> Result<FollowerStatus, &'static str> {
         let answers = Vec::from_iter(sites.iter().filter_map(|site| self.answer(*site)));
         for SiteAnswer { site, answer } in &answers {
             let own = &self.world.sites[*site];
@@ -207,7 +207,7 @@ impl Followed {
         // continues in its earlier direction. The follower must then agree with the pair.
         let is_source = |cluster: usize| self.world.sites[1 - cluster].stored.is_copying();
         let is_with_pair = self.has_lost_state_topic && self.cluster().is_some_and(is_source);
-        if outlook != Outlook::Conflict && !is_at_clients && !is_with_pair {
+        if outlook != FollowerStatus::Conflict && !is_at_clients && !is_with_pair {
             return Err(ENDS_ELSEWHERE);
         }
 
@@ -217,7 +217,8 @@ impl Followed {
             }
         }
         let outlook = self.poll(&[0, 1])?;
-        let is_settled = outlook == Outlook::Settled && self.cluster() == Some(self.world.clients);
+        let is_settled =
+            outlook == FollowerStatus::Settled && self.cluster() == Some(self.world.clients);
         if !is_settled && !self.has_lost_state_topic {
             return Err(STAYS_IN_CONFLICT);
         }
@@ -232,7 +233,7 @@ impl Followed {
 }
 
 /// Returns the number of states, or a violated invariant with the shortest path to it.
-fn search(first: Followed) -> Result<usize, (&'static str, Way)> {
+fn search(first: Followed) -> Result<usize, (&'static str, EventPath)> {
     let own_steps = [
         Step::Poll,
         Step::BeginSwitch,
@@ -243,7 +244,7 @@ fn search(first: Followed) -> Result<usize, (&'static str, Way)> {
 
     let mut seen = HashSet::from([first.key()]);
     let mut good = HashSet::new();
-    let mut due = VecDeque::from([(first, Way::new())]);
+    let mut due = VecDeque::from([(first, EventPath::new())]);
     while let Some((state, way)) = due.pop_front() {
         state
             .clone()
@@ -262,7 +263,7 @@ fn search(first: Followed) -> Result<usize, (&'static str, Way)> {
     Ok(seen.len())
 }
 
-fn assert_laws_hold(first: Followed) {
+fn assert_invariants_hold(first: Followed) {
     match search(first) {
         Ok(states) => println!("{states} states"),
         Err((law, way)) => panic!("{law}: {way:?}"),
@@ -280,7 +281,7 @@ fn commands(commands: u8) -> Budget {
 fn all_orders_of_failovers_leave_the_shared_address_at_the_last_target() {
     // The third command takes minutes.
     let is_full = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
-    assert_laws_hold(Followed::new(commands(if is_full { 3 } else { 2 })));
+    assert_invariants_hold(Followed::new(commands(if is_full { 3 } else { 2 })));
 }
 
 #[test]
@@ -288,13 +289,13 @@ fn all_orders_with_clock_skew_leave_the_shared_address_at_the_last_target() {
     for offsets in [[SKEW_MS, 0], [0, SKEW_MS]] {
         let mut first = Followed::new(commands(2));
         first.world.clock_offsets_ms = offsets;
-        assert_laws_hold(first);
+        assert_invariants_hold(first);
     }
 }
 
 #[test]
 fn all_orders_with_a_restart_and_aborted_switch_keep_the_shared_address_right() {
-    assert_laws_hold(Followed {
+    assert_invariants_hold(Followed {
         switches_to_abort: 1,
         ..Followed::new(Budget {
             restarts: 1,
@@ -305,7 +306,7 @@ fn all_orders_with_a_restart_and_aborted_switch_keep_the_shared_address_right() 
 
 #[test]
 fn all_orders_with_a_lost_state_topic_keep_the_shared_address_right() {
-    assert_laws_hold(Followed {
+    assert_invariants_hold(Followed {
         state_topics_to_lose: 1,
         ..Followed::new(Budget {
             writes: 1,

@@ -99,7 +99,7 @@ fn search(first: World) -> Result<usize, Fault> {
     Ok(seen.len())
 }
 
-fn assert_laws_hold(old_sites: [bool; 2], budget: Budget) {
+fn assert_invariants_hold(old_sites: [bool; 2], budget: Budget) {
     match search(World::new(old_sites, budget)) {
         Ok(states) => println!("{states} states of {budget:?}, with the old sites {old_sites:?}"),
         Err(Fault { law, events }) => panic!("{law}: {events:?}"),
@@ -122,7 +122,7 @@ fn all_orders_of_three_failovers_and_a_restart_keep_the_invariants() {
         restarts: 1,
         ..two_commands()
     };
-    assert_laws_hold([false; 2], budget);
+    assert_invariants_hold([false; 2], budget);
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn all_orders_with_a_write_to_the_standby_keep_the_invariants() {
         stray_writes: 1,
         ..two_commands()
     };
-    assert_laws_hold([false; 2], budget);
+    assert_invariants_hold([false; 2], budget);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn all_orders_with_a_manual_failover_keep_the_invariants() {
         releases: 1,
         ..two_commands()
     };
-    assert_laws_hold([false; 2], budget);
+    assert_invariants_hold([false; 2], budget);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn all_orders_with_a_recreated_topic_keep_the_invariants() {
         new_topics: 1,
         ..two_commands()
     };
-    assert_laws_hold([false; 2], budget);
+    assert_invariants_hold([false; 2], budget);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn all_orders_with_a_rebuilt_cluster_keep_the_invariants() {
         rebuilds: 1,
         ..two_commands()
     };
-    assert_laws_hold([false; 2], budget);
+    assert_invariants_hold([false; 2], budget);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn all_orders_with_one_site_on_an_old_version_keep_the_invariants() {
         ..two_commands()
     };
     for old_sites in [[true, false], [false, true]] {
-        assert_laws_hold(old_sites, budget);
+        assert_invariants_hold(old_sites, budget);
     }
 }
 

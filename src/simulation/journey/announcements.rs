@@ -7,11 +7,11 @@ use std::sync::Arc;
 use serde_json::Value;
 use tracing::info;
 
-use crate::kafka::Destruction;
+use crate::kafka::RecordRemoval;
 
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
-    certain: BTreeSet<(Arc<str>, Destruction)>,
+    certain: BTreeSet<(Arc<str>, RecordRemoval)>,
     /// A command has said that it could not compare some logs.
     has_unknown: bool,
 }
@@ -26,9 +26,9 @@ impl Announcements {
                 info!("plan: {row}");
             }
             match text("action") {
-                "recreate" => announced.add(text("name"), Destruction::Deleted),
+                "recreate" => announced.add(text("name"), RecordRemoval::Deleted),
                 "truncate" if !text("remark").contains("will remove 0 records") => {
-                    announced.add(text("name"), Destruction::Truncated)
+                    announced.add(text("name"), RecordRemoval::Truncated)
                 }
                 "unknown" if !text("what").contains("user") => announced.has_unknown = true,
                 _ => {}
@@ -47,9 +47,9 @@ impl Announcements {
             if words.contains("unknown number") {
                 self.has_unknown = true;
             } else if words.starts_with("DELETE") {
-                self.add(topic, Destruction::Deleted);
+                self.add(topic, RecordRemoval::Deleted);
             } else if !words.ends_with("removing 0 records") {
-                self.add(topic, Destruction::Truncated);
+                self.add(topic, RecordRemoval::Truncated);
             }
         }
     }
@@ -58,7 +58,7 @@ impl Announcements {
         self.certain.iter().any(|(name, _)| **name == *topic)
     }
 
-    fn add(&mut self, topic: &str, destruction: Destruction) {
+    fn add(&mut self, topic: &str, destruction: RecordRemoval) {
         self.certain.insert((topic.into(), destruction));
     }
 
@@ -66,7 +66,7 @@ impl Announcements {
     /// them.
     pub(super) fn are(
         &self,
-        destroyed: &BTreeSet<(Arc<str>, Destruction)>,
+        destroyed: &BTreeSet<(Arc<str>, RecordRemoval)>,
         outdated: &BTreeSet<Arc<str>>,
     ) -> bool {
         let mut spared = self.certain.difference(destroyed);

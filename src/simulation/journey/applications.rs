@@ -20,7 +20,7 @@ use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
 /// The numbers of records.
 pub(super) type Numbers = BTreeSet<u64>;
 /// The committed offset of each group in each partition.
-pub(super) type Commits = BTreeMap<(&'static str, TopicPartition), i64>;
+pub(super) type CommittedOffsets = BTreeMap<(&'static str, TopicPartition), i64>;
 
 pub(super) const GROUPS: [&str; 2] = ["billing", "counts"];
 
@@ -78,7 +78,7 @@ pub(super) struct Applications {
     expired: Numbers,
     /// By group: the records that it has read, or that an operator has let it pass.
     read: [Numbers; 2],
-    last_commits: Commits,
+    last_committed_offsets: CommittedOffsets,
     /// The second group is of the type `streams`.
     has_streams_group: bool,
     /// The second group commits offsets in transactions, so it always has one pending.
@@ -115,7 +115,7 @@ impl Applications {
             quiet: BTreeSet::new(),
             written: 0,
             transactions: BTreeMap::new(),
-            last_commits: BTreeMap::new(),
+            last_committed_offsets: BTreeMap::new(),
             acknowledged: Numbers::new(),
             transactional: Numbers::new(),
             expired: Numbers::new(),
@@ -144,12 +144,12 @@ impl Applications {
 
     /// Starts tracking the active cluster's consumer offsets here, because the reverse mirror can
     /// overwrite them on the cluster before a switch has ended.
-    pub(super) fn follow_commits(&mut self) {
-        self.last_commits = commits(&self.cluster);
+    pub(super) fn track_committed_offsets(&mut self) {
+        self.last_committed_offsets = commits(&self.cluster);
     }
 
-    pub(super) fn last_commits(&self) -> &Commits {
-        &self.last_commits
+    pub(super) fn last_committed_offsets(&self) -> &CommittedOffsets {
+        &self.last_committed_offsets
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -210,7 +210,7 @@ impl Applications {
                 let mut overrides = topic.configs.clone();
                 overrides.retain(|key, value| state.defaults[key] != *value);
                 state.create_topic(name, topic.partitions, overrides);
-                state.widen(name, topic.partitions);
+                state.add_partitions_up_to(name, topic.partitions);
             }
             for group in GROUPS {
                 state.group(group).has_consumers = true;
@@ -289,7 +289,7 @@ impl Applications {
         topic.partitions += 1;
         info!(topic = %name, topic.partitions, "the applications add a partition");
         self.cluster
-            .change(|state| state.widen(&name, topic.partitions));
+            .change(|state| state.add_partitions_up_to(&name, topic.partitions));
     }
 
     /// A producer writes a batch, or ends its transaction.
@@ -589,7 +589,7 @@ impl Applications {
         }
 
         debug!(group = GROUPS[group], %partition, offset, "a group commits");
-        self.last_commits
+        self.last_committed_offsets
             .insert((GROUPS[group], partition.clone()), offset);
 
         let mut state = self.cluster.state();
@@ -617,9 +617,9 @@ impl Applications {
     }
 }
 
-pub(super) fn commits(cluster: &Kafka) -> Commits {
+pub(super) fn commits(cluster: &Kafka) -> CommittedOffsets {
     let mut state = cluster.state();
-    let mut commits = Commits::new();
+    let mut commits = CommittedOffsets::new();
     for group in GROUPS {
         for (partition, commit) in &state.group(group).offsets {
             commits.insert((group, partition.clone()), commit.offset);

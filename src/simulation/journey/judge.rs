@@ -15,7 +15,7 @@ use truemirror_cli::operate::OperateError;
 
 use super::deployment::{Contact, Deployment, Outcome};
 use super::statements::{self, Remedy, StatedLoss};
-use super::true_loss::{Duty, Snapshot, TrueLoss};
+use super::true_loss::{ExpectedRecords, Snapshot, TrueLoss};
 use super::world::World;
 use crate::chance::chance;
 use crate::kafka::APPLICATIONS;
@@ -30,7 +30,7 @@ const SPREADING: Duration = Duration::from_secs(3);
 pub(super) struct Judge<'w> {
     pub(super) world: &'w World,
     pub(super) mirror: &'w RefCell<Deployment>,
-    pub(super) duty: Duty,
+    pub(super) duty: ExpectedRecords,
     /// The operator's current step, for the objections.
     pub(super) step: &'static str,
 }
@@ -207,7 +207,7 @@ impl Judge<'_> {
             if was_dead || truth.most_records() == 0 {
                 self.object("stop --wait exits as incomplete, and has copied all that it could");
             }
-            self.expect_shortfall().await;
+            self.expect_missing_records().await;
         }
     }
 
@@ -227,7 +227,7 @@ impl Judge<'_> {
         }
     }
 
-    async fn expect_shortfall(&self) {
+    async fn expect_missing_records(&self) {
         let story_length = self.world.story.len();
         sleep(SPREADING).await;
 

@@ -52,7 +52,7 @@ use futures::future::join5;
 use truemirror_host::simulated;
 
 use self::runbook::Operator;
-use self::runbook::old_sources::{Phase, Ways};
+use self::runbook::old_sources::{FillPhase, FillsUsed};
 use self::story::Story;
 use self::world::World;
 use crate::kafka::{Cleaner, Fill};
@@ -90,12 +90,12 @@ const FILLS: [(&str, Cleaner); 8] = [
     ("control-records", Cleaner::On),
 ];
 
-async fn copy_old_sources(story: Story, seed: u64) -> Ways {
+async fn copy_old_sources(story: Story, seed: u64) -> FillsUsed {
     let (method, cleaner) = FILLS[usize::try_from(seed).unwrap() % FILLS.len()];
     let world = World::with_fills(story, method, cleaner);
     let without_end = join5(
         broker_faults::cause(&world),
-        world.go_on(),
+        world.run_events(),
         world.clean_logs(),
         fillers::watch(&world.clusters[0]),
         fillers::watch(&world.clusters[1]),
@@ -106,32 +106,32 @@ async fn copy_old_sources(story: Story, seed: u64) -> Ways {
     }
 }
 
-async fn copy_one_way(story: Story) -> Ways {
+async fn copy_one_way(story: Story) -> FillsUsed {
     let world = World::with_fills(
         story,
         crate::chance::one_of(&["takeover", "control-records"]),
         Cleaner::Off,
     );
     tokio::select! {
-        () = world.go_on() => {}
+        () = world.run_events() => {}
         () = broker_faults::cause(&world) => {}
         () = Box::pin(Operator::copy_one_way(&world)) => {}
     }
-    Ways::new()
+    FillsUsed::new()
 }
 
-async fn lose_source_of_pipeline(story: Story) -> Ways {
+async fn lose_source_of_pipeline(story: Story) -> FillsUsed {
     let world = World::with_fills(story, "control-records", Cleaner::Off);
     tokio::select! {
-        () = world.go_on() => {}
+        () = world.run_events() => {}
         () = broker_faults::cause(&world) => {}
         () = Box::pin(Operator::lose_source_of_pipeline(&world)) => {}
     }
-    Ways::new()
+    FillsUsed::new()
 }
 
 /// Runs a journey. Returns its event log, and either the fill techniques it used or its failures.
-fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
+fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
     let story = Story::default();
     let travelling = Box::pin(async {
         let _recording = story.record();
@@ -152,21 +152,21 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         let world = World::new(story.clone(), kind != Kind::WaysBack);
         if kind == Kind::Churn {
             tokio::select! {
-                () = world.go_on() => {}
+                () = world.run_events() => {}
                 () = broker_faults::cause(&world) => {}
                 () = Box::pin(runbook::churn::pass_week(&world)) => {}
             }
-            return Ways::new();
+            return FillsUsed::new();
         }
         tokio::select! {
-            () = world.go_on() => {}
+            () = world.run_events() => {}
             () = broker_faults::cause(&world) => {}
             () = Box::pin(Operator::travel(&world)), if kind == Kind::WaysBack => {}
             () = Box::pin(Operator::switch_back_and_forth(&world)), if kind == Kind::Switches => {}
             () = Box::pin(Operator::lose_paths(&world)), if kind == Kind::CutPaths => {}
             () = Box::pin(runbook::life::live(&world)), if kind == Kind::Life => {}
         }
-        Ways::new()
+        FillsUsed::new()
     });
 
     let result = seeds::run(seed, travelling);
@@ -180,9 +180,9 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
 
 /// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` gives another number. Unless that is lower,
 /// they must use all of the `required` fill techniques.
-fn assert_all_pass(kind: Kind, count: u64, required: &[(Phase, Fill)]) {
+fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
-    let taken = Mutex::new(Ways::new());
+    let taken = Mutex::new(FillsUsed::new());
     let has_hit_takeover = AtomicBool::new(![Kind::WaysBack, Kind::OldSources].contains(&kind));
 
     seeds::assert_all_pass(seeds.clone(), |seed| {
@@ -256,15 +256,15 @@ fn records_of_a_deleted_topic_are_kept_for_the_configured_time() {
 #[test]
 fn holes_and_gaps_are_mirrored_with_every_fill_method_without_visible_fillers() {
     let ways = [
-        (Phase::FirstCopy, Fill::Jump),
-        (Phase::FirstCopy, Fill::ServedHole),
-        (Phase::FirstCopy, Fill::EmptyRecords),
-        (Phase::FirstCopy, Fill::RecordsWithoutKey),
-        (Phase::FirstCopy, Fill::ControlRecord),
-        (Phase::Outage, Fill::Jump),
-        (Phase::Outage, Fill::ServedHole),
-        (Phase::Outage, Fill::EmptyRecords),
-        (Phase::Outage, Fill::ControlRecord),
+        (FillPhase::FirstCopy, Fill::Jump),
+        (FillPhase::FirstCopy, Fill::ServedHole),
+        (FillPhase::FirstCopy, Fill::EmptyRecords),
+        (FillPhase::FirstCopy, Fill::RecordsWithoutKey),
+        (FillPhase::FirstCopy, Fill::ControlRecord),
+        (FillPhase::Outage, Fill::Jump),
+        (FillPhase::Outage, Fill::ServedHole),
+        (FillPhase::Outage, Fill::EmptyRecords),
+        (FillPhase::Outage, Fill::ControlRecord),
     ];
     assert_all_pass(Kind::OldSources, 32, &ways);
 }

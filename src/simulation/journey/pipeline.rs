@@ -236,7 +236,7 @@ impl Pipeline {
     }
 
     /// True if each stage has a committed offset in each of its partitions on `cluster`.
-    pub(super) fn has_all_commits(cluster: &Kafka) -> bool {
+    pub(super) fn has_all_offsets(cluster: &Kafka) -> bool {
         STAGES.into_iter().all(|stage| {
             let inputs = partitions_of(stage.input);
             let mut commits = inputs.iter().map(|input| committed(cluster, stage, input));

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use truemirror_domain::types::{BatchHeader, Codec, TopicPartition};
 use truemirror_wire::records::Record;
 
-use super::applications::{Applications, Commits, GROUPS, Numbers, commits, number, numbers};
+use super::applications::{
+    Applications, CommittedOffsets, GROUPS, Numbers, commits, number, numbers,
+};
 use crate::kafka::Kafka;
 use crate::kafka::log::Log;
 
@@ -207,7 +209,7 @@ impl MirroredClusters<'_> {
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
 
-            let is_right = |record: &Record| {
+            let is_correct = |record: &Record| {
                 let original = originals.iter().find(|other| other.offset == record.offset);
                 original.map_or(is_compacted, |original| original == record)
             };
@@ -218,7 +220,7 @@ impl MirroredClusters<'_> {
                     && !copied.contains(record)
             };
 
-            let wrong = copied.iter().find(|record| !is_right(record));
+            let wrong = copied.iter().find(|record| !is_correct(record));
             if let Some(record) = wrong.or_else(|| originals.iter().find(is_skipped)) {
                 return Err(format!("the copy differs: {partition} at {record:?}"));
             }
@@ -228,10 +230,10 @@ impl MirroredClusters<'_> {
 
     /// Every consumer offset on the source has been synced.
     pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
-        self.has_commits(&commits(&self.source))
+        self.has_committed_offsets(&commits(&self.source))
     }
 
-    pub(super) fn has_commits(&self, commits: &Commits) -> Result<(), String> {
+    pub(super) fn has_committed_offsets(&self, commits: &CommittedOffsets) -> Result<(), String> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
         for ((group, partition), &committed) in commits {
@@ -245,10 +247,10 @@ impl MirroredClusters<'_> {
                 .get(partition)
                 .map(|commit| commit.offset);
 
-            let is_right = |offset: i64| {
+            let is_correct = |offset: i64| {
                 offset == committed || offset.max(expired.min(start)) == committed.max(start)
             };
-            if arrived.is_some_and(is_right) {
+            if arrived.is_some_and(is_correct) {
                 continue;
             }
 
@@ -275,7 +277,7 @@ impl MirroredClusters<'_> {
 
     /// No group of the source would be reset to the end of a stopped copy and skip unread records.
     /// If the operator `is_warned`, a group may have no offsets at all for a topic.
-    pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
+    pub(super) fn has_valid_offsets(&self, is_warned: bool) -> Result<(), String> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
 

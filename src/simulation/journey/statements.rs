@@ -228,7 +228,8 @@ pub(super) fn remedies_in_status(verdicts: &[Value]) -> BTreeSet<Remedy> {
 /// The message with which a command was rejected. Failing to reach a process or a coordinator does
 /// not count.
 pub(super) fn refusal(command: &Outcome) -> Option<String> {
-    let passes = |code: ErrorCode| code.is_of_coordinator() || code == ErrorCode::REQUEST_TIMED_OUT;
+    let passes =
+        |code: ErrorCode| code.is_coordinator_error() || code == ErrorCode::REQUEST_TIMED_OUT;
     match &command.result {
         Err(OperateError::Refused { code, .. }) if passes(*code) => None,
         Err(error @ (OperateError::Refused { .. } | OperateError::NoTopic { .. })) => {

@@ -17,7 +17,7 @@ pub(super) type Starts = BTreeMap<TopicPartition, i64>;
 
 /// The records that a mirror must copy.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Duty {
+pub(super) struct ExpectedRecords {
     /// The topics that applications use at the source; `None` for all topics.
     pub(super) topics: Option<BTreeSet<Arc<str>>>,
     /// The value of `topics.prefix`.
@@ -26,7 +26,7 @@ pub(super) struct Duty {
     pub(super) starts: Starts,
 }
 
-impl Duty {
+impl ExpectedRecords {
     pub(super) fn has_topic(&self, topic: &str) -> bool {
         let topics = self.topics.as_ref();
         topics.is_none_or(|topics| topics.contains(topic))
@@ -69,7 +69,7 @@ impl Snapshot {
     pub(super) fn take(
         source: &Kafka,
         copy: &Kafka,
-        duty: &Duty,
+        duty: &ExpectedRecords,
         applications: &Applications,
     ) -> Self {
         Self {
@@ -138,7 +138,7 @@ impl TrueLoss {
     pub(super) fn between(
         before: &Snapshot,
         after: &Snapshot,
-        duty: &Duty,
+        duty: &ExpectedRecords,
         applications: &Applications,
     ) -> Self {
         // The copy has not lost a record that its own retention or cleaner has removed.

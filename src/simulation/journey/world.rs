@@ -243,7 +243,7 @@ impl World {
     }
 
     /// Generates random events forever.
-    pub(super) async fn go_on(&self) {
+    pub(super) async fn run_events(&self) {
         loop {
             for mirror in self.mirrors.iter().chain(&self.neighbour) {
                 mirror.borrow_mut().supervise();

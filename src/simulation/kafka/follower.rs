@@ -24,7 +24,7 @@ use truemirror_wire::records::is_abort_marker;
 use truemirror_wire::schema::Request;
 
 use super::log::Log;
-use super::{Destruction, Fill, Kafka, State, read_frame};
+use super::{Fill, Kafka, RecordRemoval, State, read_frame};
 
 const FETCH_VERSION: i16 = 17;
 const LIST_OFFSETS_VERSION: i16 = 6;
@@ -148,7 +148,7 @@ impl State {
         log.truncate(end);
         if log.count() < records {
             self.destroyed
-                .insert((Arc::clone(topic), Destruction::Truncated));
+                .insert((Arc::clone(topic), RecordRemoval::Truncated));
         }
         self.changes += 1;
     }
@@ -199,7 +199,7 @@ impl State {
         if let Some(log) = self.followed(broker, topic, sent)
             && start > log.end()
         {
-            log.start_anew(start);
+            log.truncate_fully_and_start_at(start);
             self.fills.insert(Fill::Jump);
             self.changes += 1;
         }

@@ -27,7 +27,7 @@ use truemirror_wire::api::groups::*;
 use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, encode};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::topics::ALL_RIGHTS;
+use super::topics::ALL_OPERATIONS;
 use super::{Kafka, State};
 
 /// How often a waiting JoinGroup looks for members whose session has ended.
@@ -360,7 +360,7 @@ impl State {
                 .with_group_state(group.map_or("Dead", Group::state).into())
                 .with_protocol_type(group.map_or("", |_| "consumer").into())
                 .with_members(members.collect())
-                .with_authorized_operations(ALL_RIGHTS)
+                .with_authorized_operations(ALL_OPERATIONS)
         });
         DescribeGroupsResponse::default().with_groups(groups.collect())
     }

@@ -317,7 +317,7 @@ impl Log {
 
     /// Kafka's `truncateFullyAndStartAt`: the log forgets its records, its epochs and its
     /// producers.
-    pub(crate) fn start_anew(&mut self, start: i64) {
+    pub(crate) fn truncate_fully_and_start_at(&mut self, start: i64) {
         *self = Self {
             start,
             end: start,

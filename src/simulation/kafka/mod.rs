@@ -55,7 +55,7 @@ const METADATA_VERSION: i16 = 33;
 
 /// How a request has destroyed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Destruction {
+pub(crate) enum RecordRemoval {
     Deleted,
     Truncated,
 }
@@ -122,7 +122,7 @@ pub(crate) struct State {
     /// Counts the requests that have changed something.
     pub(crate) changes: u64,
     /// Topics that have lost records through a request.
-    pub(crate) destroyed: BTreeSet<(Arc<str>, Destruction)>,
+    pub(crate) destroyed: BTreeSet<(Arc<str>, RecordRemoval)>,
     pub(crate) cleaner: Option<Cleaner>,
     /// The fill techniques used in the applications' topics.
     pub(crate) fills: BTreeSet<Fill>,

@@ -98,8 +98,10 @@ impl Kafka {
         }
 
         let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
-        self.wait_for(wait, |state| state.has_news(broker, &request).then_some(()))
-            .await;
+        self.wait_for(wait, |state| {
+            state.has_fetchable_data(broker, &request).then_some(())
+        })
+        .await;
         self.state().fetched(broker, &request)
     }
 }
@@ -129,7 +131,7 @@ impl State {
         }
     }
 
-    fn has_news(&mut self, broker: i32, request: &FetchRequest) -> bool {
+    fn has_fetchable_data(&mut self, broker: i32, request: &FetchRequest) -> bool {
         request.topics.iter().any(|topic| {
             topic.partitions.iter().any(|requested| {
                 !self

@@ -31,14 +31,14 @@ use uuid::Uuid;
 pub(crate) use super::defaults::Configs;
 use super::defaults::{DEFAULT, OWN, configs};
 use super::partition::{NO_LEADER, Partition};
-use super::{Destruction, State, TRUEMIRROR};
+use super::{RecordRemoval, State, TRUEMIRROR};
 
 /// `ConfigResource.Type`.
 const TOPIC: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
 /// A bit for each `AclOperation`, and the bits of Write and Create.
-pub(super) const ALL_RIGHTS: i32 = 0x1ff8;
+pub(super) const ALL_OPERATIONS: i32 = 0x1ff8;
 const WRITE: i32 = 1 << 4;
 const CREATE: i32 = 1 << 5;
 
@@ -77,14 +77,14 @@ impl State {
         };
         if !self.topics.contains_key(name) {
             self.topics.insert(name.into(), topic);
-            self.widen(name, partitions);
+            self.add_partitions_up_to(name, partitions);
         }
         self.topics[name].id
     }
 
     /// Each broker gets a replica. The first two partitions of a topic have one leader, so they
     /// share their requests.
-    pub(crate) fn widen(&mut self, name: &str, count: usize) {
+    pub(crate) fn add_partitions_up_to(&mut self, name: &str, count: usize) {
         let electorate = self.electorate();
         let first = self.topics.len();
         let partitions = &mut self.topics.get_mut(name).unwrap().partitions;
@@ -147,12 +147,12 @@ impl State {
                 return shown.with_error_code(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0);
             }
 
-            let rights = if request.include_topic_authorized_operations {
-                self.rights_on(name.as_str())
+            let operations = if request.include_topic_authorized_operations {
+                self.authorized_operations_on(name.as_str())
             } else {
                 i32::MIN
             };
-            let shown = shown.with_topic_authorized_operations(rights);
+            let shown = shown.with_topic_authorized_operations(operations);
             let Some(topic) = self.topics.get(name.as_str()) else {
                 return shown.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
             };
@@ -199,13 +199,13 @@ impl State {
     }
 
     /// The operations on a topic that truemirror is authorized for.
-    fn rights_on(&self, topic: &str) -> i32 {
+    fn authorized_operations_on(&self, topic: &str) -> i32 {
         if self.create_denied.contains(topic) {
-            ALL_RIGHTS & !CREATE
+            ALL_OPERATIONS & !CREATE
         } else if self.denies_write(topic, TRUEMIRROR) {
-            ALL_RIGHTS & !WRITE
+            ALL_OPERATIONS & !WRITE
         } else {
-            ALL_RIGHTS
+            ALL_OPERATIONS
         }
     }
 
@@ -230,16 +230,16 @@ impl State {
                 .with_is_fenced(is_fenced)
         });
 
-        let rights = if self.create_denied.is_empty() {
-            ALL_RIGHTS
+        let operations = if self.create_denied.is_empty() {
+            ALL_OPERATIONS
         } else {
-            ALL_RIGHTS & !CREATE
+            ALL_OPERATIONS & !CREATE
         };
         DescribeClusterResponse::default()
             .with_cluster_id(text(&self.cluster_id))
             .with_controller_id(self.coordinator.into())
             .with_brokers(brokers.collect())
-            .with_cluster_authorized_operations(rights)
+            .with_cluster_authorized_operations(operations)
     }
 
     pub(super) fn describe_configs(
@@ -402,7 +402,7 @@ impl State {
                 Some(topic) if count <= topic.partitions.len() => ErrorCode::INVALID_PARTITIONS,
                 Some(_) if request.validate_only => ErrorCode::NONE,
                 Some(_) => {
-                    self.widen(&requested.name, count);
+                    self.add_partitions_up_to(&requested.name, count);
                     ErrorCode::NONE
                 }
             };
@@ -418,7 +418,7 @@ impl State {
             match self.name_of(&"".into(), TopicId(requested.topic_id.into_bytes())) {
                 Ok(name) => {
                     self.delete_topic(&name);
-                    self.destroyed.insert((name, Destruction::Deleted));
+                    self.destroyed.insert((name, RecordRemoval::Deleted));
                     result
                 }
                 Err(code) => result.with_error_code(code.0),

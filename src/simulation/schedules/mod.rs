@@ -28,7 +28,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
-use truemirror_coordinator::{Handle, RequestFate};
+use truemirror_coordinator::{Handle, RequestScript};
 use truemirror_domain::shard::{PartitionWrite, TopicChange};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -77,7 +77,7 @@ impl World {
 
         let operator = states
             .topic
-            .handle(Metrics::new("0").unwrap(), || RequestFate {
+            .handle(Metrics::new("0").unwrap(), || RequestScript {
                 delay: Duration::ZERO,
                 is_carried_out: true,
                 is_answered: true,

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use truemirror_coordinator::{InMemory, RequestFate, Upstream};
+use truemirror_coordinator::{InMemory, RequestScript, Upstream};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
@@ -76,7 +76,7 @@ impl Process {
             let (longest, failing) = if is_slow { (3_000, 30) } else { (30, 3) };
             let pause = Duration::from_millis(rng.random_range(0..longest));
             let mut arrives = || rng.random_range(0..100) >= failing;
-            RequestFate {
+            RequestScript {
                 delay: pause,
                 is_carried_out: arrives(),
                 is_answered: arrives(),

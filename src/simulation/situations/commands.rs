@@ -19,7 +19,7 @@ pub(super) struct Printed {
 impl Printed {
     fn report(text: String, has_failed: bool) -> Self {
         Self {
-            exit_code: exit::of_success(!has_failed),
+            exit_code: exit::from_success(!has_failed),
             stdout: text + "\n",
             stderr: String::new(),
         }

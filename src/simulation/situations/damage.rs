@@ -70,7 +70,7 @@ impl Damage {
                 standby.delete_topic("orders");
                 standby.create_topic("orders", 2, Configs::new());
             }
-            Self::AddedPartition => standby.widen("orders", 3),
+            Self::AddedPartition => standby.add_partitions_up_to("orders", 3),
             Self::LostLeader => standby.partition("orders", 0).unwrap().lose_leader(),
             Self::LostReplica => standby.partition("orders", 0).unwrap().lose_follower(),
             Self::LostFirstRecords => orders(standby).expire(40 + amount),
@@ -153,7 +153,7 @@ pub(super) fn read_acl(permission: Permission) -> AclRule {
 }
 
 /// Everything that an application would see on a cluster, except the offset of its group.
-fn picture(cluster: &Kafka) -> String {
+fn visible_state(cluster: &Kafka) -> String {
     let state = cluster.state();
     let topic = state.topics.get("orders").map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
@@ -201,7 +201,7 @@ async fn healthy_pair() -> Stage {
 async fn damage_and_judge(damage: Damage, recurs: bool) {
     simulated::start();
     let stage = healthy_pair().await;
-    let healthy = picture(&stage.west);
+    let healthy = visible_state(&stage.west);
     assert_eq!(
         findings_about(&stage, EAST, damage.subject()).await,
         (0, BTreeSet::new())
@@ -211,7 +211,7 @@ async fn damage_and_judge(damage: Damage, recurs: bool) {
     stage.west.change(|state| damage.apply(state, amount));
     stage.east.change(|state| set_offset(state, 50));
     assert!(
-        picture(&stage.west) != healthy || damage.subject() == "billing",
+        visible_state(&stage.west) != healthy || damage.subject() == "billing",
         "{damage:?} has no effect"
     );
 
@@ -232,7 +232,8 @@ async fn damage_and_judge(damage: Damage, recurs: bool) {
         both = Box::pin(asking) => both,
     };
 
-    let is_healed = picture(&stage.west) == healthy && offset(&mut stage.west.state()) == Some(50);
+    let is_healed =
+        visible_state(&stage.west) == healthy && offset(&mut stage.west.state()) == Some(50);
     println!("{damage:?}, recurs: {recurs}, healed: {is_healed}, status: {at_west:?}");
     assert!(
         at_west == at_east,

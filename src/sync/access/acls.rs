@@ -20,7 +20,7 @@ use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::claims::AclClaims;
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::job_steps::{AclFacts, acl_step};
@@ -238,7 +238,7 @@ impl AclCopy {
     fn show_missing(&self, rules: &BTreeSet<AclRule>) {
         let texts = rules.iter().map(AclRule::to_string);
         let differences = texts.map(|rule| {
-            Difference::named(
+            ClusterDifference::named(
                 DifferenceKind::Acl,
                 None,
                 &rule,

@@ -98,9 +98,11 @@ impl Denials<'_> {
 
     async fn may_write_at(self, broker: BrokerId, topic: &Arc<str>) -> Result<bool, AclError> {
         let connection = self.cluster.broker(broker, Lane::Control).await?;
-        let rights = allowed(&connection, from_ref(topic), self.timeout).await;
-        let rights = rights.map_err(|error| self.error(&error.into()))?;
-        Ok(rights.get(topic).is_some_and(|bits| !lacks(*bits, WRITE)))
+        let permissions = allowed(&connection, from_ref(topic), self.timeout).await;
+        let permissions = permissions.map_err(|error| self.error(&error.into()))?;
+        Ok(permissions
+            .get(topic)
+            .is_some_and(|bits| !lacks(*bits, WRITE)))
     }
 
     /// Creates denials. Does not wait for the brokers: see [`Self::wait_until_applied`].

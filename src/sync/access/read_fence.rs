@@ -46,23 +46,23 @@ pub async fn run(context: MirrorContext, read_only: Arc<ReadOnly>, settings: Opt
         context: &context,
         read_only: &read_only,
         settings: settings.as_ref(),
-        checked: Inputs::default(),
+        checked: FenceInputs::default(),
         next_check: Instant::now(),
         warned: None,
     };
     repeat(&context, job).await;
 }
 
-/// Removes the fences of the topics that `meant` selects, and then their notes.
+/// Removes the fences of the topics that `is_selected` selects, and then their notes.
 pub(crate) async fn lift(
     states: &Handle,
     mirror: &Arc<str>,
     denials: Denials<'_>,
     read_only: &ReadOnly,
-    meant: &(dyn Fn(&Arc<str>) -> bool + Sync),
+    is_selected: &(dyn Fn(&Arc<str>) -> bool + Sync),
 ) -> Result<(), AclError> {
     let mut fences = states.read_fences_here(mirror).await?;
-    fences.retain(|topic, _| meant(topic));
+    fences.retain(|topic, _| is_selected(topic));
     if fences.is_empty() {
         return Ok(());
     }
@@ -80,7 +80,7 @@ pub(crate) async fn lift(
 
 /// The inputs of a check. A change triggers the next check immediately.
 #[derive(Default, PartialEq, Eq)]
-struct Inputs {
+struct FenceInputs {
     /// The topics that should have a fence.
     topics: BTreeSet<Arc<str>>,
     /// The mirror records an ACL before it creates it, so a new consumer is fenced in time.
@@ -91,7 +91,7 @@ struct FenceJob<'j> {
     context: &'j MirrorContext,
     read_only: &'j ReadOnly,
     settings: Option<&'j Settings>,
-    checked: Inputs,
+    checked: FenceInputs,
     next_check: Instant,
     warned: Option<String>,
 }
@@ -129,9 +129,9 @@ impl Periodic for FenceJob<'_> {
 }
 
 impl FenceJob<'_> {
-    fn inputs(&self) -> Inputs {
+    fn inputs(&self) -> FenceInputs {
         if self.settings.is_none() {
-            return Inputs::default();
+            return FenceInputs::default();
         }
 
         let MirrorContext { mirror, states, .. } = self.context;
@@ -140,7 +140,7 @@ impl FenceJob<'_> {
 
         let mut copied_grants = model.copied_acls(mirror);
         copied_grants.retain(|rule| rule.permission == Permission::Allow);
-        Inputs {
+        FenceInputs {
             topics: mirrored.into_keys().collect(),
             copied_grants,
         }
@@ -153,7 +153,7 @@ impl FenceJob<'_> {
         }
     }
 
-    async fn check(&self, inputs: &Inputs) -> Result<(), AclError> {
+    async fn check(&self, inputs: &FenceInputs) -> Result<(), AclError> {
         let MirrorContext { mirror, states, .. } = self.context;
         let is_unwanted = |topic: &Arc<str>| !inputs.topics.contains(topic);
         lift(states, mirror, self.denials(), self.read_only, &is_unwanted).await?;
@@ -166,7 +166,7 @@ impl FenceJob<'_> {
 
     /// Adds a deny ACL for each new reader on the standby, and deletes the deny ACLs of principals
     /// that are exempt by now.
-    async fn update(&self, inputs: &Inputs, settings: &Settings) -> Result<(), AclError> {
+    async fn update(&self, inputs: &FenceInputs, settings: &Settings) -> Result<(), AclError> {
         let MirrorContext { mirror, states, .. } = self.context;
         let denials = self.denials();
 

@@ -278,7 +278,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
         read_only,
         states_version: context.states.model().watch(),
         context: context.clone(),
-        checks: Checks::new(Instant::now()),
+        checks: CheckSchedule::new(Instant::now()),
         principal: None,
     };
     run_rounds(&context, JobName::ReadOnly, schedule, job).await;
@@ -286,7 +286,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
 
 /// When to check the ACLs.
 #[derive(Debug)]
-struct Checks {
+struct CheckSchedule {
     /// True after the test ACLs of an earlier process were removed.
     has_removed_probes: bool,
     /// The latest time of the next check.
@@ -295,7 +295,7 @@ struct Checks {
     pending: BTreeSet<Arc<str>>,
 }
 
-impl Checks {
+impl CheckSchedule {
     fn new(now: Instant) -> Self {
         Self {
             has_removed_probes: false,
@@ -342,7 +342,7 @@ struct ReadOnlyCheck {
     read_only: Arc<ReadOnly>,
     context: MirrorContext,
     states_version: watch::Receiver<u64>,
-    checks: Checks,
+    checks: CheckSchedule,
     denial_watch: DenialWatch,
     /// Whether our principal is a superuser, and when that was determined.
     principal: Option<(Principal, Instant)>,
@@ -357,7 +357,7 @@ impl ReportedJob for ReadOnlyCheck {
     }
 
     async fn rest(&mut self) {
-        self.checks = Checks::new(Instant::now());
+        self.checks = CheckSchedule::new(Instant::now());
     }
 }
 
@@ -442,15 +442,15 @@ impl ReadOnlyCheck {
     /// If truemirror cannot deny writes, it still removes its ACLs, and then reports the blocker.
     async fn enforce_policy(&mut self, topics: &[MirroredTopic]) -> Result<(), AclError> {
         let is_configured = self.read_only.policy == ReadOnlyPolicy::Acl;
-        let obstacle = if is_configured {
-            self.obstacle().await?
+        let blocker = if is_configured {
+            self.blocker().await?
         } else {
             None
         };
 
-        let denies = is_configured && obstacle.is_none();
+        let denies = is_configured && blocker.is_none();
         self.change_acls(topics, denies).await?;
-        obstacle.map_or(Ok(()), |reason| Err(AclError::failed(reason)))
+        blocker.map_or(Ok(()), |reason| Err(AclError::failed(reason)))
     }
 
     /// True if the last superuser test is still valid.
@@ -469,7 +469,7 @@ impl ReadOnlyCheck {
     }
 
     /// Why truemirror cannot deny writes; `None` if it can.
-    async fn obstacle(&mut self) -> Result<Option<String>, AclError> {
+    async fn blocker(&mut self) -> Result<Option<String>, AclError> {
         if !self.is_principal_known() {
             let now_ms = (self.context.wall_clock_ms)();
             let principal = match self.context.test_principal(now_ms).await {
@@ -521,7 +521,7 @@ mod tests {
     fn acls_are_checked_after_a_change_and_periodically() {
         let interval = Duration::from_secs(30);
         let begin = Instant::now();
-        let mut checks = Checks::new(begin);
+        let mut checks = CheckSchedule::new(begin);
         let topics = |names: &str| names.chars().map(|name| name.to_string().into()).collect();
         let at = |seconds| begin + Duration::from_secs(seconds);
         for (seconds, open, due) in [

@@ -42,7 +42,7 @@ pub async fn run(
         pairing,
         read_only,
         sets_fences,
-        checked: Checked::default(),
+        checked: FenceInputs::default(),
         next_check: Instant::now(),
         applied: BTreeSet::new(),
         warned: None,
@@ -52,11 +52,11 @@ pub async fn run(
 
 /// The inputs of a check. A change triggers the next check immediately.
 #[derive(Default, PartialEq, Eq)]
-struct Checked {
+struct FenceInputs {
     topics: BTreeSet<Arc<str>>,
     /// The mirror records an ACL before it creates it. So a new producer is fenced at about the
     /// time that it is granted Write.
-    copied_rights: BTreeSet<AclRule>,
+    copied_grants: BTreeSet<AclRule>,
 }
 
 struct StandbyFence {
@@ -64,7 +64,7 @@ struct StandbyFence {
     pairing: Option<Arc<Pairing>>,
     read_only: Arc<ReadOnly>,
     sets_fences: bool,
-    checked: Checked,
+    checked: FenceInputs,
     next_check: Instant,
     /// The ACLs after the last check. An interrupted check can have recorded further ACLs.
     applied: BTreeSet<AclRule>,
@@ -79,7 +79,7 @@ impl Periodic for StandbyFence {
             refresh_interval,
             ..
         } = self.context.clone();
-        let mut due = Checked::default();
+        let mut due = FenceInputs::default();
         if states.coordinates(&mirror) {
             let mut topics = states.model().topics(&mirror);
             let their_fences = self.their_fences();
@@ -95,8 +95,8 @@ impl Periodic for StandbyFence {
         }
 
         if self.sets_fences {
-            due.copied_rights = states.model().copied_acls(&mirror);
-            due.copied_rights
+            due.copied_grants = states.model().copied_acls(&mirror);
+            due.copied_grants
                 .retain(|rule| rule.permission == Permission::Allow);
         }
         if due != self.checked || Instant::now() >= self.next_check {
@@ -161,7 +161,7 @@ impl StandbyFence {
         Ok(standbys.into_iter().collect())
     }
 
-    async fn check(&mut self, due: &Checked) -> Result<(), AclError> {
+    async fn check(&mut self, due: &FenceInputs) -> Result<(), AclError> {
         // This can wait for the source. A failover needs the lock, so the lock comes afterwards.
         let standbys = self.standbys(&due.topics).await?;
 
@@ -188,7 +188,7 @@ impl StandbyFence {
         });
 
         let own_principal = destination.tools().own_principal();
-        let acls = denials.all_acls().await?.with(due.copied_rights.clone());
+        let acls = denials.all_acls().await?.with(due.copied_grants.clone());
         let exists = |rule: &AclRule| acls.on_topic(&rule.resource_name).contains(&rule);
 
         let mut changes = Vec::new();

@@ -52,14 +52,14 @@ pub async fn alter(
                 // The next round finds the difference again.
                 (None, _) => {}
                 (Some(Ok(())), _) => altered.taken.extend(all_changes),
-                (Some(Err(refusal)), [change]) if refusal.code.blames_a_config() => {
+                (Some(Err(refusal)), [change]) if refusal.code.is_config_error() => {
                     altered.refused.push(RefusedChange {
                         topic: Arc::clone(topic),
                         change: change.clone(),
                         refusal,
                     });
                 }
-                (Some(Err(refusal)), _) if refusal.code.blames_a_config() => {
+                (Some(Err(refusal)), _) if refusal.code.is_config_error() => {
                     suspects.push((Arc::clone(topic), OneByOne::new(changes.clone())));
                 }
                 (Some(Err(refusal)), _) => altered.failed.push((Arc::clone(topic), refusal)),
@@ -102,7 +102,7 @@ async fn try_each(
                 continue;
             };
             match responses.remove(&topic) {
-                Some(Err(refusal)) if !refusal.code.blames_a_config() => {
+                Some(Err(refusal)) if !refusal.code.is_config_error() => {
                     altered.failed.push((topic, refusal));
                 }
                 Some(outcome) => tries.tried(change, outcome),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::topics::desired::MAX_MESSAGE_BYTES;
@@ -17,9 +17,9 @@ use super::alter::alter;
 use crate::jobs::context::MirrorContext;
 
 #[derive(Default)]
-pub(super) struct Review {
+pub(super) struct BatchLimitReview {
     pub(super) raisable: Vec<Arc<str>>,
-    pub(super) capped: Vec<Difference>,
+    pub(super) capped: Vec<ClusterDifference>,
 }
 
 /// Tests whether each topic's limit could be one byte higher. The result is never stored, so a
@@ -28,7 +28,7 @@ pub(super) async fn review(
     context: &MirrorContext,
     connection: &Connection,
     lower_limits: Vec<(Arc<str>, BySide<i64>)>,
-) -> Result<Review, RequestError> {
+) -> Result<BatchLimitReview, RequestError> {
     let raises = lower_limits.iter().map(|(topic, limits)| {
         let raised = limits.destination.saturating_add(1).to_string();
         let change = (MAX_MESSAGE_BYTES.into(), Some(raised.into()));
@@ -44,7 +44,7 @@ pub(super) async fn review(
     .await?;
     let rejected = BTreeSet::from_iter(validated.refused.into_iter().map(|refused| refused.topic));
 
-    let mut review = Review::default();
+    let mut review = BatchLimitReview::default();
     for (topic, limits) in lower_limits {
         if !rejected.contains(&topic) {
             review.raisable.push(topic);
@@ -55,7 +55,7 @@ pub(super) async fn review(
             "{topic} has {MAX_MESSAGE_BYTES}={} instead of {}",
             limits.destination, limits.source
         );
-        let difference = Difference::named(
+        let difference = ClusterDifference::named(
             DifferenceKind::BatchLimit,
             Some(&topic),
             MAX_MESSAGE_BYTES,

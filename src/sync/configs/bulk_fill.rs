@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use truemirror_coordinator::FillTopic;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
+use truemirror_domain::topics::cleaning::{KEYS, RollLimiter, changes, is_recorded};
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::TopicId;
@@ -70,7 +70,7 @@ struct FillConfigs {
     next: Instant,
     /// The time origin for `rolls`.
     begun: Instant,
-    rolls: BTreeMap<Arc<str>, Rolls>,
+    rolls: BTreeMap<Arc<str>, RollLimiter>,
     /// The topics for which a rejected config was logged.
     logged: BTreeSet<Arc<str>>,
 }

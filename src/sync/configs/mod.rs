@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Upstream;
-use truemirror_domain::comparison::Difference;
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
@@ -201,7 +201,7 @@ struct DueChanges {
     /// The topics with a lower `max.message.bytes` than their source, and both values.
     lower_limits: Vec<(Arc<str>, BySide<i64>)>,
     /// All configs that differ, also those that are not sent again.
-    differences: Vec<Difference>,
+    differences: Vec<ClusterDifference>,
     /// The first error that an operator should read.
     failure: Option<String>,
 }
@@ -267,7 +267,10 @@ impl ReportedJob for ConfigCopy {
         self.show_refused(refused.len());
         Some(match outcome {
             Ok(None) if refused.is_empty() => Ok(()),
-            Ok(None) => Err(RoundError::Said(shortened(&refused, &self.remedy()))),
+            Ok(None) => Err(RoundError::Said(summarize_rejected(
+                &refused,
+                &self.remedy(),
+            ))),
             Ok(Some(failure)) => Err(RoundError::Failed(failure)),
             Err(message) => Err(RoundError::Unreached(message)),
         })
@@ -571,8 +574,9 @@ impl ConfigCopy {
         storage: &TieredStorage,
         due: &mut DueChanges,
     ) {
-        let difference =
-            |key: &str, detail| Difference::named(DifferenceKind::Config, Some(topic), key, detail);
+        let difference = |key: &str, detail| {
+            ClusterDifference::named(DifferenceKind::Config, Some(topic), key, detail)
+        };
         if self.check_expiry(topic, &effective(copy)) {
             let detail = format!("{topic} needs unlimited retention while it is mirrored");
             due.differences.push(difference("retention", detail));
@@ -591,8 +595,9 @@ impl ConfigCopy {
 
         // `batch_limits` decides whether a lower limit requires reapplying the overrides.
         let source = capped(source, 0);
-        let is_held_anew = is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
-            || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
+        let needs_new_overrides =
+            is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
+                || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
 
         let tiering = storage
             .missing_configs(&source, &destination.effective, &self.exclude)
@@ -601,7 +606,7 @@ impl ConfigCopy {
         let source = own_configs(&original.to_be_copied(copy));
         let destination = own_configs(copy);
 
-        if is_held_anew && !self.is_last {
+        if needs_new_overrides && !self.is_last {
             // Reapplying the overrides also records the configs to restore.
             due.held_anew.push(Arc::clone(topic));
         } else if let Some(restored) = renewed(&held_topic.restored, &source, exclude) {
@@ -754,7 +759,7 @@ fn unreached(error: impl std::error::Error + 'static) -> String {
 }
 
 /// Lists the first rejected configs, with the remedy.
-fn shortened(refused: &[String], remedy: &str) -> String {
+fn summarize_rejected(refused: &[String], remedy: &str) -> String {
     let named: Vec<&str> = refused.iter().map(String::as_str).take(NAMED).collect();
     let more = match refused.len().saturating_sub(NAMED) {
         0 => String::new(),
@@ -779,9 +784,9 @@ mod tests {
     #[test]
     fn names_the_first_rejected_configs_and_counts_the_rest() {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
-        let short = shortened(&all[..2], "use config_exclude");
+        let short = summarize_rejected(&all[..2], "use config_exclude");
         assert_eq!(short, "not synced: key0, key1; use config_exclude");
-        let long = shortened(&all, "use config_exclude");
+        let long = summarize_rejected(&all, "use config_exclude");
         assert!(long.contains("key4 and 2 more; "), "{long}");
         assert!(!long.contains("key5"), "{long}");
     }

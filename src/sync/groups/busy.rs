@@ -72,7 +72,7 @@ impl BusyGroups {
     }
 
     /// With a fixed interval, an extra round only commits the offsets that are already waiting.
-    pub(super) fn takes_new_commits(&self, scope: &Scope) -> bool {
+    pub(super) fn takes_new_offsets(&self, scope: &Scope) -> bool {
         !self.is_interval_fixed || !matches!(scope, Scope::Busy(_))
     }
 

@@ -15,7 +15,7 @@ use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
 use super::same_logs::{Mismatch, SameLogs};
 use super::scope::Scope;
 use super::stats::RoundStats;
-use super::{invalid_commits, read};
+use super::{invalid_offsets, read};
 use crate::jobs::context::MirrorContext;
 
 /// The number of offsets that a group would read again if the source died now.
@@ -48,7 +48,7 @@ fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut L
 }
 
 /// The inputs from which one round chooses its offsets.
-pub(super) struct Choice<'r> {
+pub(super) struct OffsetChoice<'r> {
     pub(super) context: &'r MirrorContext,
     pub(super) scope: &'r Scope,
     pub(super) at_destination: &'r BTreeMap<Arc<str>, DestinationGroup>,
@@ -57,9 +57,9 @@ pub(super) struct Choice<'r> {
     pub(super) commit_wait: &'r mut CommitWait,
 }
 
-impl Choice<'_> {
+impl OffsetChoice<'_> {
     /// Decides which of the source's `pending` offsets are committed, and clamps them to the logs.
-    pub(super) async fn commits(
+    pub(super) async fn consumer_offsets(
         mut self,
         pending: OffsetsByGroup,
         stats: &mut RoundStats,
@@ -74,9 +74,9 @@ impl Choice<'_> {
             )
             .await;
 
-        let mut commits = self.cut_to_logs(pending, stats).await;
-        self.leave_out_active(&mut commits, stats).await;
-        commits
+        let mut consumer_offsets = self.clamp_to_logs(pending, stats).await;
+        self.leave_out_active(&mut consumer_offsets, stats).await;
+        consumer_offsets
     }
 
     /// The ranges of the destination's logs in which `pending` has offsets.
@@ -107,7 +107,7 @@ impl Choice<'_> {
         logs
     }
 
-    async fn cut_to_logs(
+    async fn clamp_to_logs(
         &mut self,
         pending: OffsetsByGroup,
         stats: &mut RoundStats,
@@ -116,7 +116,7 @@ impl Choice<'_> {
         let mut logs = self.read_logs(&pending, stats).await;
         let of_clients = split_off_client_offsets(self.context, self.scope, &mut logs);
 
-        let mut commits = OffsetsByGroup::new();
+        let mut consumer_offsets = OffsetsByGroup::new();
         let mut changed = Logs::new();
         let destination_offset = |group: &str, name: &TopicPartition| {
             Some(at_destination.get(group)?.offsets.get(name)?.offset)
@@ -146,20 +146,20 @@ impl Choice<'_> {
                     changed.extend(logs.get(name).map(|log| (name.clone(), log.clone())));
                 }
             }
-            commits.insert(group, chosen);
+            consumer_offsets.insert(group, chosen);
         }
 
         // A source offset refers to the same record on the destination only if the last mirrored
         // record is identical on both clusters.
         let mismatches = self.same_logs.mismatches(self.context, changed).await;
-        commits.retain(|group, offsets| {
+        consumer_offsets.retain(|group, offsets| {
             offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
                 // The group keeps its committed offset. A group without one gets the log start
                 // offset, because it would otherwise reset to the end and skip records.
                 Some(Mismatch::Differs) => {
                     let log_start = logs.get(name).map_or(0, |log| *log.start());
-                    *commit = invalid_commits::commit_of(log_start);
+                    *commit = invalid_offsets::commit_of(log_start);
                     destination_offset(group, name).is_none()
                 }
                 // A lower offset only repeats records. A higher one could skip some, so it waits.
@@ -177,22 +177,28 @@ impl Choice<'_> {
             });
             !offsets.is_empty()
         });
-        commits
+        consumer_offsets
     }
 
     /// Drops the offsets of groups with members on the destination, so that no state records are
     /// written for them. If a broker does not list its groups, the offsets stay, and the broker
     /// rejects them.
-    async fn leave_out_active(&self, commits: &mut OffsetsByGroup, stats: &mut RoundStats) {
+    async fn leave_out_active(
+        &self,
+        consumer_offsets: &mut OffsetsByGroup,
+        stats: &mut RoundStats,
+    ) {
         let at_destination = self.at_destination;
-        let brokers = commits.keys().filter_map(|group| at_destination.get(group));
+        let brokers = consumer_offsets
+            .keys()
+            .filter_map(|group| at_destination.get(group));
         let brokers: BTreeSet<BrokerId> = brokers
             .map(|at_destination| at_destination.coordinator)
             .collect();
         let listed = read::list_destination(self.context, brokers.into_iter()).await;
 
         for (group, has_members) in listed.into_iter().flatten().flatten() {
-            if has_members && let Some(offsets) = commits.remove(&group) {
+            if has_members && let Some(offsets) = consumer_offsets.remove(&group) {
                 stats.has_members(
                     self.context.destination.name(),
                     &group,

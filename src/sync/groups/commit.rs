@@ -15,25 +15,25 @@ use super::offsets::{COMMITS_AT_ONCE, DestinationGroup, OffsetsByGroup, OurOffse
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// Sends each group's `commits` to its coordinator, and notes the accepted offsets in `ours`.
+/// Sends each group's `consumer_offsets` to its coordinator, and notes the accepted offsets in `ours`.
 /// `shares` names the share groups.
 pub(super) async fn commit(
     context: &MirrorContext,
-    commits: OffsetsByGroup,
+    consumer_offsets: OffsetsByGroup,
     lanes: CommitLanes,
     at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     shares: &BTreeSet<Arc<str>>,
     ours: &mut OurOffsets,
     stats: &mut RoundStats,
 ) {
-    let commits: Vec<_> = commits
+    let consumer_offsets: Vec<_> = consumer_offsets
         .into_iter()
         .filter_map(|(group, offsets)| {
             Some((at_destination.get(&group)?.coordinator, group, offsets))
         })
         .zip(lanes.in_turn())
         .collect();
-    let sent = stream::iter(commits).map(|((broker, group, offsets), lane)| async move {
+    let sent = stream::iter(consumer_offsets).map(|((broker, group, offsets), lane)| async move {
         let kind = if shares.contains(&group) {
             GroupKind::Share
         } else {

@@ -23,13 +23,13 @@ use truemirror_kafka::consumer_groups::offsets::Logs;
 use super::busy::{BusyGroups, busy_interval};
 use super::confirmed_ends::ConfirmedEnds;
 use super::copy_ends::{CopyState, CopyStates, copy_states, read_copy_ends, read_marks};
-use super::invalid_commits::commit_of;
+use super::invalid_offsets::commit_of;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup};
 use super::passed_topics::PassedTopics;
 use super::running_stop::RunningStop;
 use super::scope::Scope;
 use super::stats::RoundStats;
-use super::waiting::{ReadCommit, WaitingCommits, is_ahead};
+use super::waiting::{ObservedOffset, WaitingOffsets, is_ahead};
 use crate::jobs::commit_age::CommitAge;
 use crate::jobs::context::MirrorContext;
 
@@ -45,11 +45,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(25);
 
 /// Which waiting offsets a round has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum News {
+enum PendingOffsets {
     None,
     /// Earlier rounds have read all of them.
-    KnownCommits,
-    NewCommits,
+    OnlyKnown,
+    SomeNew,
 }
 
 /// Holds back the consumer offsets of one mirror until their marks are reached.
@@ -57,7 +57,7 @@ enum News {
 pub(super) struct CommitWait {
     /// `mirror.groups.max_wait`.
     limit: Duration,
-    commits: WaitingCommits,
+    consumer_offsets: WaitingOffsets,
     busy: BusyGroups,
     marks: Marks<Instant>,
     passed_topics: PassedTopics,
@@ -72,7 +72,7 @@ impl CommitWait {
         Self {
             limit: settings.max_wait,
             busy: BusyGroups::new(settings),
-            commits: WaitingCommits::default(),
+            consumer_offsets: WaitingOffsets::default(),
             marks: Marks::default(),
             passed_topics: PassedTopics::default(),
             states: CopyStates::new(),
@@ -83,7 +83,7 @@ impl CommitWait {
 
     /// The time and the groups of a round between two rounds for all groups, if one is needed.
     pub(super) fn next_round(&self) -> Option<(Instant, BTreeSet<Arc<str>>)> {
-        let waiting = self.commits.oldest().map(|(group, _, _)| group);
+        let waiting = self.consumer_offsets.oldest().map(|(group, _, _)| group);
         let groups: BTreeSet<_> = self.busy.to_ask().chain(waiting).cloned().collect();
 
         // A topic's note is removed as soon as the destination reaches the marks that were passed.
@@ -118,13 +118,14 @@ impl CommitWait {
                     Some(CopyState::Stopping { .. } | CopyState::Stopped { .. })
                 )
             };
-            self.commits.forget_unseen(self.busy.round_at(), is_of_stop);
+            self.consumer_offsets
+                .forget_unseen(self.busy.round_at(), is_of_stop);
         }
     }
 
     /// The age of the committed offsets on the destination, if it is known.
     pub(super) fn age(&self) -> Option<CommitAge> {
-        let waiting = self.commits.oldest();
+        let waiting = self.consumer_offsets.oldest();
         self.busy.age(waiting.map(|(_, _, read)| read.made_after))
     }
 
@@ -149,7 +150,7 @@ impl CommitWait {
             .passed_topics
             .adopt(context, self.stop.earlier_topics());
         let news = self.queue_commits(scope, pending, at_destination, read_at);
-        if self.commits.is_empty() && self.marks.is_empty() && adopted.is_empty() {
+        if self.consumer_offsets.is_empty() && self.marks.is_empty() && adopted.is_empty() {
             return;
         }
 
@@ -159,7 +160,7 @@ impl CommitWait {
         for name in self.states.keys() {
             if adopted.contains(&name.topic) {
                 self.marks.expect_passed(name, read_at);
-            } else if news == News::NewCommits {
+            } else if news == PendingOffsets::SomeNew {
                 self.marks.expect(name, read_at);
             }
         }
@@ -168,7 +169,7 @@ impl CommitWait {
         // Clients are waiting during a stop or a switch, so no logs are read for the offsets of
         // other topics.
         let is_urgent = matches!(scope, Scope::Stopped(_) | Scope::Switching(_));
-        if is_urgent && news == News::None {
+        if is_urgent && news == PendingOffsets::None {
             return;
         }
 
@@ -181,7 +182,7 @@ impl CommitWait {
 
         // Release a partition only for offsets that the source has just returned. Otherwise a dead
         // source would make every partition overdue.
-        if news != News::None {
+        if news != PendingOffsets::None {
             self.release(context, scope);
         }
     }
@@ -192,10 +193,10 @@ impl CommitWait {
         pending: &OffsetsByGroup,
         at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
         read_at: Instant,
-    ) -> News {
-        let takes_new_commits = self.busy.takes_new_commits(scope);
+    ) -> PendingOffsets {
+        let takes_new_offsets = self.busy.takes_new_offsets(scope);
 
-        let mut news = News::None;
+        let mut news = PendingOffsets::None;
         for (group, offsets) in pending {
             let made_after = self.busy.asked_at(group);
             let current = at_destination.get(group).map(|current| &current.offsets);
@@ -204,18 +205,18 @@ impl CommitWait {
                     continue;
                 }
 
-                let queue = self.commits.queue(group, name);
+                let queue = self.consumer_offsets.queue(group, name);
                 queue.see(commit.offset, read_at);
-                let read = ReadCommit {
+                let read = ObservedOffset {
                     commit: commit.clone(),
                     read_at,
                     made_after,
                 };
-                if takes_new_commits && queue.push(read) {
-                    news = News::NewCommits;
+                if takes_new_offsets && queue.push(read) {
+                    news = PendingOffsets::SomeNew;
                     self.busy.note_commit(group, read_at);
                 } else if queue.has_waiting() {
-                    news = news.max(News::KnownCommits);
+                    news = news.max(PendingOffsets::OnlyKnown);
                 }
             }
         }
@@ -291,7 +292,7 @@ impl CommitWait {
             Scope::Switching(topics) => is_late(since) || !topics.contains(&name.topic),
             Scope::Stopped(_) => limit.is_zero(),
         });
-        self.commits.clear(waiting_from);
+        self.consumer_offsets.clear(waiting_from);
     }
 
     /// Caps each end offset before a misplaced request. Removes a log whose end cannot be read.
@@ -326,7 +327,7 @@ impl CommitWait {
             if !is_ahead(commit, current) {
                 continue;
             }
-            let allowed = self.commits.allowed(group, name, current);
+            let allowed = self.consumer_offsets.allowed(group, name, current);
             if allowed == *commit {
                 continue;
             }
@@ -366,7 +367,7 @@ impl CommitWait {
 
     /// Why offsets in these partitions are still waiting, if any are.
     pub(super) fn reason_in(&self, copies: &Copies) -> Option<String> {
-        let mut waiting = self.commits.oldest();
+        let mut waiting = self.consumer_offsets.oldest();
         let waits = waiting.any(|(_, name, _)| copies.contains_key(name));
         waits.then(|| self.reason())
     }

@@ -269,7 +269,7 @@ impl GroupConfigCopy {
             return Ok(true);
         };
 
-        if !refusal.code.blames_a_config() {
+        if !refusal.code.is_config_error() {
             self.refused(Side::Destination, group, "AlterConfigs", &refusal);
             return Ok(false);
         }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use tracing::{info, warn};
-use truemirror_domain::state_topic::group_records::{GroupRecords, own_commits};
+use truemirror_domain::state_topic::group_records::{GroupRecords, own_offsets};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -26,9 +26,9 @@ use crate::jobs::source_topics::{topic_ids, unchanged};
 
 /// For each group, the partitions in which it had a committed offset on the source.
 #[derive(Default)]
-pub(super) struct SeenCommits(BTreeMap<Arc<str>, BTreeSet<TopicPartition>>);
+pub(super) struct SeenOffsets(BTreeMap<Arc<str>, BTreeSet<TopicPartition>>);
 
-impl SeenCommits {
+impl SeenOffsets {
     /// Forgets the partitions that the mirror does not copy any more.
     pub(super) fn retain(&mut self, copies: &Copies) {
         self.0.retain(|_, seen| {
@@ -75,14 +75,14 @@ impl SeenCommits {
 struct TryAgain;
 
 /// A group's coordinator and committed offsets. `None` after a non-retriable error.
-async fn read_commits(
+async fn read_committed_offsets(
     cluster: &Cluster,
     group: &Arc<str>,
 ) -> Result<Option<(BrokerId, Offsets)>, TryAgain> {
     let limit = cluster.options().request_timeout;
     let groups = from_ref(group);
     let refused = |code: ErrorCode| {
-        if code.is_of_coordinator() {
+        if code.is_coordinator_error() {
             Err(TryAgain)
         } else {
             Ok(None)
@@ -118,8 +118,8 @@ async fn remove(
     records: &GroupRecords,
 ) -> Result<(), TryAgain> {
     // A listing can miss a group whose coordinator moves, so the source is asked by name.
-    let at_source = read_commits(&context.source, group).await?;
-    let at_destination = read_commits(&context.destination, group).await?;
+    let at_source = read_committed_offsets(&context.source, group).await?;
+    let at_destination = read_committed_offsets(&context.destination, group).await?;
     let (Some((_, at_source)), Some((coordinator, mut removable))) = (at_source, at_destination)
     else {
         return Ok(());
@@ -139,7 +139,7 @@ async fn remove(
     removable.retain(|name, commit| {
         gone.contains(name)
             && !at_source.contains_key(name)
-            && own_commits(records, &name.topic, group)
+            && own_offsets(records, &name.topic, group)
                 .is_some_and(|own| own.has(name.partition, commit.offset))
     });
 
@@ -162,14 +162,14 @@ async fn remove(
     send_deletion(context, group, coordinator, &request).await
 }
 
-/// The request that deletes those `commits` that are in `topics`.
+/// The request that deletes those `consumer_offsets` that are in `topics`.
 fn delete_request(
     group: &Arc<str>,
     topics: &BTreeSet<Arc<str>>,
-    commits: &Offsets,
+    consumer_offsets: &Offsets,
 ) -> OffsetDeleteRequest {
     let topics = topics.iter().map(|topic| {
-        let partitions = commits
+        let partitions = consumer_offsets
             .keys()
             .filter(|name| name.topic == *topic)
             .map(|name| {
@@ -210,7 +210,7 @@ async fn send_deletion(
             "a group's offsets were deleted on the source, so truemirror deleted them on the \
              destination"
         ),
-        Some(code) if code.is_of_coordinator() => return Err(TryAgain),
+        Some(code) if code.is_coordinator_error() => return Err(TryAgain),
         Some(code) => warn!(
             mirror = %context.mirror, ?group, %code,
             "a group's offsets were deleted on the source, but remain on the destination; delete \

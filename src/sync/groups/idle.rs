@@ -17,11 +17,11 @@ const COMPARED: usize = 500;
 #[derive(Default)]
 pub(super) struct IdleGroups {
     round: u64,
-    equal: BTreeMap<Arc<str>, Comparison>,
+    equal: BTreeMap<Arc<str>, LastInSync>,
 }
 
 /// The last comparison of a group's offsets.
-struct Comparison {
+struct LastInSync {
     round: u64,
     digest: u64,
 }
@@ -65,7 +65,7 @@ impl IdleGroups {
     }
 
     pub(super) fn found_equal(&mut self, group: &Arc<str>, offsets: &Offsets) {
-        let comparison = Comparison {
+        let comparison = LastInSync {
             round: self.round,
             digest: digest(offsets),
         };

@@ -15,8 +15,8 @@ use truemirror_coordinator::Unavailable;
 use truemirror_domain::groups::GroupKind;
 use truemirror_domain::groups::repairs::{lost_offset, step_towards};
 use truemirror_domain::state_topic::group_records::{
-    GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, all_commits, commits_key,
-    inherited_topics, own_commits,
+    GroupKey, GroupRecords, GroupValue, OffsetsByPartition, OwnCommits, all_recorded_offsets,
+    group_offsets_key, inherited_topics, own_offsets,
 };
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
@@ -55,7 +55,7 @@ struct Rewind {
     group: Arc<str>,
     record: OwnCommits,
     /// The offsets to commit in this round.
-    commits: Offsets,
+    consumer_offsets: Offsets,
     progress: Progress,
     /// A consumer has committed in one of these partitions since the repair.
     has_resumed: bool,
@@ -85,7 +85,7 @@ impl Rewind {
     }
 
     /// Chooses the offsets that move the group to its limits, and adds them to its record.
-    fn choose_commits(&mut self, group: &Group, logs: &Logs, desired: DesiredState) {
+    fn choose_offsets(&mut self, group: &Group, logs: &Logs, desired: DesiredState) {
         for (partition, limit) in self.record.limits.clone() {
             let name = TopicPartition::of(&self.topic, partition);
             let current = group.offsets.get(&name).map(|commit| commit.offset);
@@ -101,7 +101,8 @@ impl Rewind {
             };
             if let Some(offset) = offset {
                 let metadata = "".into();
-                self.commits.insert(name, Committed { offset, metadata });
+                self.consumer_offsets
+                    .insert(name, Committed { offset, metadata });
             }
         }
     }
@@ -138,13 +139,13 @@ impl Rewind {
 
     fn change(&self) -> Change {
         let value = GroupValue::Commits(self.record.clone());
-        (commits_key(&self.topic, &self.group), Some(value))
+        (group_offsets_key(&self.topic, &self.group), Some(value))
     }
 }
 
 /// True while truemirror repairs the topic. Its groups can still read the records that are to be
 /// removed.
-fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
+fn is_being_repaired(context: &MirrorContext, topic: &Arc<str>) -> bool {
     let record = context.states.model().topic(&context.mirror, topic);
     record.is_some_and(|record| record.recreating.is_some())
 }
@@ -163,7 +164,7 @@ pub(super) fn due(
     records: &GroupRecords,
 ) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let mut topics = inherited_topics(records);
-    topics.retain(|topic, _| !is_being_cut(context, topic));
+    topics.retain(|topic, _| !is_being_repaired(context, topic));
     topics
 }
 
@@ -198,7 +199,7 @@ pub(super) async fn take_over(
 ///
 /// A group that has not moved with its topic keeps its limits: its offset on the source is the one
 /// that the switch has left there, and does not show its progress since.
-pub(super) async fn leave_to_copy(
+pub(super) async fn leave_to_offset_sync(
     context: &MirrorContext,
     records: &mut RoundRecords,
     at_source: &OffsetsByGroup,
@@ -220,7 +221,7 @@ pub(super) async fn leave_to_copy(
     for key in &records.awaiting_copy {
         if let GroupKey::Commits { topic, group } = key
             && let Some(offsets) = at_source.get(group)
-            && let Some(record) = own_commits(&records.all, topic, group)
+            && let Some(record) = own_offsets(&records.all, topic, group)
         {
             // Offset sync commits nothing in a topic with limits, so one synced partition clears
             // them all. The other partitions keep their safe offsets.
@@ -237,13 +238,13 @@ pub(super) async fn leave_to_copy(
 
 /// The groups that must be rewound, except in topics that are still being repaired.
 fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
-    all_commits(records)
-        .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_cut(context, topic))
+    all_recorded_offsets(records)
+        .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_repaired(context, topic))
         .map(|(topic, group, own)| Rewind {
             topic: Arc::clone(topic),
             group: Arc::clone(group),
             record: own.clone(),
-            commits: Offsets::new(),
+            consumer_offsets: Offsets::new(),
             progress: Progress::Complete,
             has_resumed: false,
         })
@@ -318,7 +319,7 @@ fn inherit(
 
             // An existing record is written again, because the topic may have been inherited a
             // second time with the same end offsets.
-            let own = own_commits(records, &topic, name)
+            let own = own_offsets(records, &topic, name)
                 .cloned()
                 .unwrap_or_else(|| {
                     let mut own = OwnCommits::inherited(offsets, ends);
@@ -329,7 +330,10 @@ fn inherit(
                     }
                     own
                 });
-            changes.push((commits_key(&topic, name), Some(GroupValue::Commits(own))));
+            changes.push((
+                group_offsets_key(&topic, name),
+                Some(GroupValue::Commits(own)),
+            ));
         }
     }
 
@@ -399,7 +403,7 @@ async fn plan_rewinds(
         if let Some(group) = groups.by_name.get(&rewind.group) {
             let record = model.topic(&context.mirror, &rewind.topic);
             let desired = record.map_or(DesiredState::Stopped, |record| record.desired);
-            rewind.choose_commits(group, &logs, desired);
+            rewind.choose_offsets(group, &logs, desired);
         }
     }
     due
@@ -428,7 +432,7 @@ async fn move_back(
             CommitLane::SHARED,
             &rewind.group,
             group.kind,
-            &rewind.commits,
+            &rewind.consumer_offsets,
             context.request_timeout,
         )
         .await;
@@ -447,7 +451,7 @@ async fn move_back(
                 changes.push(rewind.change());
             }
             Progress::AwaitsCopy => {
-                let key = commits_key(&rewind.topic, &rewind.group);
+                let key = group_offsets_key(&rewind.topic, &rewind.group);
                 records.awaiting_copy.push(key);
             }
             Progress::Unknown => {}
@@ -476,7 +480,7 @@ fn is_settled(
     };
 
     let mut is_settled = true;
-    for (name, Committed { offset, .. }) in &rewind.commits {
+    for (name, Committed { offset, .. }) in &rewind.consumer_offsets {
         let mirror = &context.mirror;
         let topic = &name.topic;
         let partition = name.partition;

@@ -25,7 +25,7 @@ pub(super) const WHOLE_ROUND: Duration = RECORDS
     .saturating_add(REPAIR_LIMIT);
 
 /// The maximum number of topics in one round.
-const TOGETHER: usize = 4_096;
+const MAX_TOPICS_PER_ROUND: usize = 4_096;
 
 /// How long a round waits for the request of one more topic.
 const GATHER: Duration = Duration::from_millis(5);
@@ -44,7 +44,7 @@ pub struct LastRound(mpsc::Sender<LastRoundRequest>);
 impl LastRound {
     /// Makes the sender of requests, and the receiver for the loop that syncs groups.
     pub fn channel() -> (Self, mpsc::Receiver<LastRoundRequest>) {
-        let (sender, receiver) = mpsc::channel(TOGETHER);
+        let (sender, receiver) = mpsc::channel(MAX_TOPICS_PER_ROUND);
         (Self(sender), receiver)
     }
 
@@ -73,7 +73,7 @@ pub(super) async fn gather_requests(
     receiver: &mut mpsc::Receiver<LastRoundRequest>,
 ) -> Vec<LastRoundRequest> {
     let mut requests = vec![first];
-    while requests.len() < TOGETHER
+    while requests.len() < MAX_TOPICS_PER_ROUND
         && let Ok(Some(next)) = timeout(GATHER, receiver.recv()).await
     {
         requests.push(next);

@@ -16,7 +16,7 @@ use truemirror_domain::failover::forgotten_producers::Successor;
 use truemirror_domain::migration::late_offsets::{CarryFacts, LateOffset, LeftOut};
 use truemirror_domain::names::abridged;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::group_records::{GroupValue, commits_key, own_commits};
+use truemirror_domain::state_topic::group_records::{GroupValue, group_offsets_key, own_offsets};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::lacks_partition;
@@ -27,11 +27,11 @@ use truemirror_kafka::consumer_groups::listing::{groups_with_members, read_all_g
 use truemirror_kafka::consumer_groups::offsets::{Committed, logs};
 
 use super::commit::commit;
-use super::invalid_commits::commit_of;
+use super::invalid_offsets::commit_of;
 use super::offsets::{DestinationGroup, OffsetsByGroup, OurOffsets, by_topic};
 use super::read::read_destination;
 use super::records::{Change, RoundRecords};
-use super::same_logs::{Comparison, Mismatch, compare_all, log_at};
+use super::same_logs::{LastRecordCheck, Mismatch, compare_all, log_at};
 use super::stats::RoundStats;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
@@ -169,7 +169,7 @@ impl LateGroups<'_> {
             .await
             .map_err(retriable)?;
 
-        let mut commits = OffsetsByGroup::new();
+        let mut consumer_offsets = OffsetsByGroup::new();
         let mut left_out = BTreeMap::<LeftOut, Omitted>::new();
         for Candidate {
             group,
@@ -195,7 +195,7 @@ impl LateGroups<'_> {
                 } else {
                     commit_of(target)
                 };
-                commits
+                consumer_offsets
                     .entry(Arc::clone(group))
                     .or_default()
                     .insert(name.clone(), commit);
@@ -207,7 +207,7 @@ impl LateGroups<'_> {
             }
         }
 
-        self.commit(commits).await?;
+        self.commit(consumer_offsets).await?;
         Ok(left_out
             .into_iter()
             .map(|(cause, omitted)| self.warning(cause, omitted))
@@ -291,7 +291,7 @@ impl LateGroups<'_> {
 
             if recorded.is_copied_back {
                 copied_ends.insert(name.clone(), *old_log.end().min(new_log.end()));
-                comparisons.push(Comparison {
+                comparisons.push(LastRecordCheck {
                     original: log_at(destination, &name),
                     copy: log_at(source, &name),
                     range: old_log.clone(),
@@ -347,7 +347,7 @@ impl LateGroups<'_> {
                     .model()
                     .switched_at(mirror, &TopicPartition::of(topic, index), ids);
             let end = match successor {
-                Successor::Stands(equal_end) => equal_end,
+                Successor::NotMirroring(equal_end) => equal_end,
                 Successor::Unseen | Successor::Mirrors => switched_at.unwrap_or(0),
                 Successor::HasReturned => 0,
             };
@@ -363,23 +363,23 @@ impl LateGroups<'_> {
     }
 
     /// The record comes first, so that a later switch can carry further progress.
-    async fn commit(&self, commits: OffsetsByGroup) -> Result<(), RoundError> {
-        if commits.is_empty() {
+    async fn commit(&self, consumer_offsets: OffsetsByGroup) -> Result<(), RoundError> {
+        if consumer_offsets.is_empty() {
             return Ok(());
         }
 
         let context = self.context;
         let mut records = RoundRecords::read(context).await.map_err(retriable)?;
         records
-            .write(own_records(&records, &commits))
+            .write(own_records(&records, &consumer_offsets))
             .await
             .map_err(retriable)?;
 
         let mut stats = RoundStats::default();
-        let groups = commits.len();
+        let groups = consumer_offsets.len();
         commit(
             context,
-            commits,
+            consumer_offsets,
             CommitLanes::SHARED,
             &self.on_new,
             &self.shares,
@@ -427,15 +427,18 @@ struct Equality {
     is_copied_back: bool,
 }
 
-fn own_records(records: &RoundRecords, commits: &OffsetsByGroup) -> Vec<Change> {
+fn own_records(records: &RoundRecords, consumer_offsets: &OffsetsByGroup) -> Vec<Change> {
     let mut changes = Vec::new();
-    for (group, offsets) in commits {
+    for (group, offsets) in consumer_offsets {
         for (topic, offsets) in by_topic(offsets) {
-            let mut own = own_commits(&records.all, &topic, group)
+            let mut own = own_offsets(&records.all, &topic, group)
                 .cloned()
                 .unwrap_or_default();
             own.offsets.extend(offsets);
-            changes.push((commits_key(&topic, group), Some(GroupValue::Commits(own))));
+            changes.push((
+                group_offsets_key(&topic, group),
+                Some(GroupValue::Commits(own)),
+            ));
         }
     }
     changes

@@ -7,7 +7,7 @@
 //! waits until the records written before it are mirrored (`commit_wait`). It is then clamped to
 //! the destination's log and committed from outside the group, which brokers reject if the group
 //! has members. The state topic records which offsets truemirror committed
-//! (`domain/groups/own_commits.rs`). Groups that commit often get extra rounds (`busy`).
+//! (`domain/groups/own_offsets.rs`). Groups that commit often get extra rounds (`busy`).
 
 mod busy;
 mod carry;
@@ -20,7 +20,7 @@ mod copy_ends;
 mod deleted;
 mod idle;
 mod inherited;
-mod invalid_commits;
+mod invalid_offsets;
 mod last_round;
 pub mod late_groups;
 mod offsets;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_domain::groups::own_commits::{TopicOffsets, Tracker};
+use truemirror_domain::groups::own_offsets::{OwnOffsetTracker, TopicOffsets};
 use truemirror_domain::groups::{OffsetVerdict, offset_verdict};
 use truemirror_domain::state_topic::group_records::{
-    GroupKey, GroupRecords, GroupValue, commits_key, own_commits,
+    GroupKey, GroupRecords, GroupValue, group_offsets_key, own_offsets,
 };
 use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
 use truemirror_kafka::consumer_groups::offsets::{Committed, Logs};
@@ -55,7 +55,7 @@ pub(super) fn by_topic(offsets: &Offsets) -> BTreeMap<Arc<str>, TopicOffsets> {
 /// What truemirror has committed for one group in one topic.
 #[derive(Debug)]
 struct Tracked {
-    tracker: Tracker,
+    tracker: OwnOffsetTracker,
     /// When this process last committed all offsets.
     renewed_at: Option<Instant>,
 }
@@ -67,7 +67,7 @@ impl Tracked {
     }
 
     /// True if truemirror has committed this offset, and need not renew it yet.
-    fn stands_at(&self, partition: i32, offset: i64) -> bool {
+    fn is_freshly_committed(&self, partition: i32, offset: i64) -> bool {
         self.is_fresh() && self.tracker.has(partition, offset)
     }
 }
@@ -77,7 +77,7 @@ type TrackedByTopic = BTreeMap<Arc<str>, Box<Tracked>>;
 
 fn retain_recorded(group: &Arc<str>, topics: &mut TrackedByTopic, records: &GroupRecords) {
     topics.retain(|topic, known| {
-        let record = own_commits(records, topic, group);
+        let record = own_offsets(records, topic, group);
         record.is_some() && record == known.tracker.record()
     });
 }
@@ -129,7 +129,7 @@ impl OurOffsets {
             let mut at_destination = by_topic(&at_destination.offsets);
             for topic in by_topic(offsets).into_keys() {
                 let at_destination = at_destination.remove(&topic).unwrap_or_default();
-                let record = own_commits(records, &topic, group);
+                let record = own_offsets(records, &topic, group);
                 let inherited = GroupKey::Inherited {
                     topic: Arc::clone(&topic),
                 };
@@ -142,7 +142,11 @@ impl OurOffsets {
                     let topics = self.known.entry(Arc::clone(group)).or_default();
                     topics.entry(topic).or_insert_with(|| {
                         Box::new(Tracked {
-                            tracker: Tracker::new(record, &at_destination, self.since.elapsed()),
+                            tracker: OwnOffsetTracker::new(
+                                record,
+                                &at_destination,
+                                self.since.elapsed(),
+                            ),
                             renewed_at: None,
                         })
                     });
@@ -177,7 +181,7 @@ impl OurOffsets {
             let mut offsets = offsets.clone();
             offsets.retain(|name, committed| {
                 self.of(group, name).is_some_and(|known| {
-                    !known.stands_at(name.partition, committed.offset)
+                    !known.is_freshly_committed(name.partition, committed.offset)
                         || at_destination.get(name) != Some(committed)
                 })
             });
@@ -195,7 +199,7 @@ impl OurOffsets {
         at_destination: &Offsets,
         logs: &Logs,
     ) -> (Offsets, u64) {
-        let mut commits = Offsets::new();
+        let mut consumer_offsets = Offsets::new();
         let mut ahead = 0;
         for (name, committed) in source {
             let (Some(log), Some(known)) = (logs.get(name), self.of(group, name)) else {
@@ -226,11 +230,11 @@ impl OurOffsets {
 
             // An offset is clamped if the destination's log is too short for it. Every round checks
             // a clamped offset, and commits it only if it changes or must be renewed.
-            if !known.stands_at(name.partition, offset) || current != Some(&target) {
-                commits.insert(name.clone(), target);
+            if !known.is_freshly_committed(name.partition, offset) || current != Some(&target) {
+                consumer_offsets.insert(name.clone(), target);
             }
         }
-        (commits, ahead)
+        (consumer_offsets, ahead)
     }
 
     /// Notes a group's offsets on the destination, and those that are about to be committed.
@@ -239,18 +243,23 @@ impl OurOffsets {
         &mut self,
         group: &Arc<str>,
         at_destination: &Offsets,
-        commits: &Offsets,
+        consumer_offsets: &Offsets,
     ) -> Vec<Change> {
         let mut at_destination = by_topic(at_destination);
-        let mut commits = by_topic(commits);
+        let mut consumer_offsets = by_topic(consumer_offsets);
         let now = self.since.elapsed();
 
         let topics = self.known.get_mut(group).into_iter().flatten();
         let changes = topics.filter_map(|(topic, known)| {
             let at_destination = at_destination.remove(topic).unwrap_or_default();
-            let commits = commits.remove(topic).unwrap_or_default();
-            let record = known.tracker.intend(&at_destination, &commits, now)?;
-            Some((commits_key(topic, group), Some(GroupValue::Commits(record))))
+            let consumer_offsets = consumer_offsets.remove(topic).unwrap_or_default();
+            let record = known
+                .tracker
+                .intend(&at_destination, &consumer_offsets, now)?;
+            Some((
+                group_offsets_key(topic, group),
+                Some(GroupValue::Commits(record)),
+            ))
         });
         changes.collect()
     }
@@ -373,7 +382,7 @@ mod tests {
     fn an_inherited_offset_is_synced_only_after_the_group_is_rewound() {
         let topic = partition().topic;
         let log = (0, 200);
-        let key = commits_key(&topic, &"g".into());
+        let key = group_offsets_key(&topic, &"g".into());
         let mut mirror = Mirror::new();
         mirror.at_destination = at(150);
         let ends = [(0, 100)].into();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::{Handle, Unavailable};
 use truemirror_domain::state_topic::group_records::{
-    GroupKey, GroupRecords, GroupValue, all_commits, inherited_topics,
+    GroupKey, GroupRecords, GroupValue, all_recorded_offsets, inherited_topics,
 };
 
 use crate::jobs::context::MirrorContext;
@@ -29,7 +29,7 @@ pub(crate) struct RoundRecords {
 impl RoundRecords {
     /// The groups for which the mirror has committed offsets.
     pub(super) fn groups(&self) -> BTreeSet<Arc<str>> {
-        all_commits(&self.all)
+        all_recorded_offsets(&self.all)
             .map(|(_, group, _)| Arc::clone(group))
             .collect()
     }

@@ -13,7 +13,7 @@ use tracing::{debug, info};
 use truemirror_config::Groups;
 use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::state_topic::group_records::{
-    GroupKey, OffsetsByPartition, all_commits, commits_key,
+    GroupKey, OffsetsByPartition, all_recorded_offsets, group_offsets_key,
 };
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
@@ -22,10 +22,10 @@ use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::listing::GroupListing;
 
 use super::carry::Carrier;
-use super::choice::Choice;
+use super::choice::OffsetChoice;
 use super::commit::commit;
 use super::commit_wait::CommitWait;
-use super::deleted::SeenCommits;
+use super::deleted::SeenOffsets;
 use super::idle::IdleGroups;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
 use super::records::RoundRecords;
@@ -55,7 +55,7 @@ pub(super) struct OffsetCopy {
     pub(super) commit_wait: CommitWait,
     ours: OurOffsets,
     same_logs: SameLogs,
-    seen: SeenCommits,
+    seen: SeenOffsets,
     idle: IdleGroups,
     carrier: Carrier,
     /// The topics with inherited offsets, as this job last saw them.
@@ -68,8 +68,8 @@ pub(super) struct OffsetCopy {
     listed_groups: Option<BTreeSet<Arc<str>>>,
     /// The incomplete listings since the last complete one, or since the last long wait.
     short_waits: u32,
-    /// See [`RoundStats::has_uncopied_commits`]. The age of those offsets is unknown.
-    has_uncopied_commits: bool,
+    /// See [`RoundStats::has_unsynced_offsets`]. The age of those offsets is unknown.
+    has_unsynced_offsets: bool,
     logged_others: bool,
 }
 
@@ -81,7 +81,7 @@ impl OffsetCopy {
             settings,
             ours: OurOffsets::new(),
             same_logs: SameLogs::default(),
-            seen: SeenCommits::default(),
+            seen: SeenOffsets::default(),
             idle: IdleGroups::default(),
             carrier: Carrier::new(upstream),
             inherited: BTreeMap::new(),
@@ -90,7 +90,7 @@ impl OffsetCopy {
             shares: BTreeSet::new(),
             listed_groups: None,
             short_waits: 0,
-            has_uncopied_commits: false,
+            has_unsynced_offsets: false,
             logged_others: false,
         }
     }
@@ -184,7 +184,7 @@ impl OffsetCopy {
             Err(reason) => stats.without_response("records of groups in the state topic", &reason),
         }
 
-        self.count_commits(&stats);
+        self.count_committed_offsets(&stats);
         // The success of a few groups must not hide the error of another one.
         if !matches!(scope, Scope::Busy(_)) {
             self.report(&stats, begun);
@@ -234,7 +234,7 @@ impl OffsetCopy {
 
         let mut at_source = self.read_source(scope, &copies, &records, stats).await;
         if asks_all_groups {
-            inherited::leave_to_copy(&self.context, &mut records, &at_source).await?;
+            inherited::leave_to_offset_sync(&self.context, &mut records, &at_source).await?;
             self.follow_deletions(&copies, &at_source, &records, stats)
                 .await;
         }
@@ -243,7 +243,7 @@ impl OffsetCopy {
             self.idle = IdleGroups::default();
         }
         self.idle.leave_out_of(scope, &mut at_source);
-        self.copy_commits(scope, &copies, at_source, &mut records, stats)
+        self.sync_offsets(scope, &copies, at_source, &mut records, stats)
             .await?;
 
         let carrying = self.carrier.carry(
@@ -265,7 +265,7 @@ impl OffsetCopy {
         }
         self.commit_wait.end_round(scope, stats);
         if is_periodic {
-            self.has_uncopied_commits = stats.has_uncopied_commits;
+            self.has_unsynced_offsets = stats.has_unsynced_offsets;
             let unequal = (stats.failed == 0).then(|| std::mem::take(&mut stats.unequal));
             self.context
                 .jobs
@@ -273,7 +273,7 @@ impl OffsetCopy {
                 .compared_groups(unequal, stats.active + stats.ahead);
         }
         let age = self.commit_wait.age();
-        let known_age = if self.has_uncopied_commits { None } else { age };
+        let known_age = if self.has_unsynced_offsets { None } else { age };
         self.context.jobs.show_commit_age(known_age);
         Ok(true)
     }
@@ -285,9 +285,9 @@ impl OffsetCopy {
         scope: &Scope,
         stats: &mut RoundStats,
     ) -> Result<(), Unavailable> {
-        let no_commits = OffsetsByGroup::new();
+        let no_offsets = OffsetsByGroup::new();
         self.commit_wait
-            .update(&self.context, scope, &no_commits, &BTreeMap::new(), stats)
+            .update(&self.context, scope, &no_offsets, &BTreeMap::new(), stats)
             .await;
         self.commit_wait.forget_unseen(scope);
         self.commit_wait.record(&self.context).await
@@ -296,7 +296,7 @@ impl OffsetCopy {
     /// Compares the offsets in `at_source` with those on the destination, and commits the ones that
     /// need not wait.
     #[truemirror_host::boxed]
-    async fn copy_commits(
+    async fn sync_offsets(
         &mut self,
         scope: &Scope,
         copies: &Copies,
@@ -319,7 +319,7 @@ impl OffsetCopy {
         if !pending.is_empty() {
             self.retain_mirrored(&mut pending, stats).await;
         }
-        let choice = Choice {
+        let choice = OffsetChoice {
             context: &self.context,
             scope,
             at_destination: &at_destination,
@@ -327,21 +327,21 @@ impl OffsetCopy {
             same_logs: &mut self.same_logs,
             commit_wait: &mut self.commit_wait,
         };
-        let mut commits = choice.commits(pending, stats).await;
+        let mut consumer_offsets = choice.consumer_offsets(pending, stats).await;
 
         self.commit_wait.record(&self.context).await?;
-        self.record_intentions(&commits, &at_destination, records)
+        self.record_intentions(&consumer_offsets, &at_destination, records)
             .await?;
-        self.retain_in_scope(&mut commits, scope, copies);
+        self.retain_in_scope(&mut consumer_offsets, scope, copies);
 
         // Any other round can be cancelled, and later reads must see the offsets that it committed.
         let lanes = match scope {
-            Scope::Switching(_) => CommitLanes::for_burst(commits.len()),
+            Scope::Switching(_) => CommitLanes::for_burst(consumer_offsets.len()),
             Scope::All | Scope::Busy(_) | Scope::Stopped(_) => CommitLanes::SHARED,
         };
         commit(
             &self.context,
-            commits,
+            consumer_offsets,
             lanes,
             &at_destination,
             &self.shares,
@@ -444,14 +444,15 @@ impl OffsetCopy {
     /// Writes to the state topic which offsets truemirror is about to commit.
     async fn record_intentions(
         &mut self,
-        commits: &OffsetsByGroup,
+        consumer_offsets: &OffsetsByGroup,
         at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
         records: &mut RoundRecords,
     ) -> Result<(), Unavailable> {
-        let no_commits = Offsets::new();
+        let no_offsets = Offsets::new();
         let changes = at_destination.iter().flat_map(|(group, at_destination)| {
-            let commits = commits.get(group).unwrap_or(&no_commits);
-            self.ours.intend(group, &at_destination.offsets, commits)
+            let consumer_offsets = consumer_offsets.get(group).unwrap_or(&no_offsets);
+            self.ours
+                .intend(group, &at_destination.offsets, consumer_offsets)
         });
         records.write(changes.collect()).await
     }
@@ -459,16 +460,16 @@ impl OffsetCopy {
     /// Drops the offsets of topics that were stopped or paused during the round.
     fn retain_in_scope(
         &self,
-        commits: &mut OffsetsByGroup,
+        consumer_offsets: &mut OffsetsByGroup,
         scope: &Scope,
         copies_at_start: &Copies,
     ) {
-        if commits.is_empty() {
+        if consumer_offsets.is_empty() {
             return;
         }
 
         let copies = scope.copies(&self.context);
-        for offsets in commits.values_mut() {
+        for offsets in consumer_offsets.values_mut() {
             offsets.retain(|name, _| copies.get(name) == copies_at_start.get(name));
         }
     }
@@ -500,10 +501,10 @@ impl OffsetCopy {
         given_back.retain(|topic, ()| !switched.contains(topic));
 
         // A record with limits stays, because its group must still be rewound.
-        let outdated = all_commits(&records.all).filter(|(topic, group, own)| {
+        let outdated = all_recorded_offsets(&records.all).filter(|(topic, group, own)| {
             own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
         });
-        let removals = outdated.map(|(topic, group, _)| (commits_key(topic, group), None));
+        let removals = outdated.map(|(topic, group, _)| (group_offsets_key(topic, group), None));
         records.write(removals.collect()).await
     }
 
@@ -549,7 +550,9 @@ impl OffsetCopy {
             self.shares.clear();
             listing.by_broker
         };
-        self.carrier.sort_out(&self.context, &mut responses).await;
+        self.carrier
+            .extract_client_offsets(&self.context, &mut responses)
+            .await;
 
         let copied: HashSet<_> = copies.keys().collect();
         let model = self.context.states.model();
@@ -587,7 +590,7 @@ impl OffsetCopy {
                 let reads_copied_topics = !offsets.is_empty();
                 for (name, _) in uncopied {
                     if mirrored.contains(&name.topic) {
-                        stats.has_uncopied_commits = true;
+                        stats.has_unsynced_offsets = true;
                     } else if reads_copied_topics {
                         stats.other_inputs.insert(name.topic, Arc::clone(&group));
                     }
@@ -643,7 +646,7 @@ impl OffsetCopy {
         });
     }
 
-    fn count_commits(&self, stats: &RoundStats) {
+    fn count_committed_offsets(&self, stats: &RoundStats) {
         let committed = &self.context.metrics.group_offsets_committed;
         committed
             .with_label_values(&[&*self.context.mirror])

@@ -58,7 +58,7 @@ impl SameLogs {
                 continue;
             }
 
-            comparisons.push(Comparison {
+            comparisons.push(LastRecordCheck {
                 original: log_at(&context.source, &name),
                 copy: log_at(&context.destination, &name),
                 range,
@@ -79,7 +79,7 @@ impl SameLogs {
 }
 
 /// A copy whose last record is looked up in its original.
-pub(super) struct Comparison {
+pub(super) struct LastRecordCheck {
     pub(super) original: Log,
     pub(super) copy: Log,
     /// The start and the high watermark of the copy.
@@ -94,7 +94,7 @@ pub(super) fn log_at(cluster: &Cluster, name: &TopicPartition) -> Log {
 
 /// Compares in this order, as long as a round has time. The results have the names of the copies.
 pub(super) async fn compare_all(
-    comparisons: Vec<Comparison>,
+    comparisons: Vec<LastRecordCheck>,
 ) -> BTreeMap<TopicPartition, Mismatch> {
     let deadline = Instant::now() + ROUND_TIMEOUT;
     let compared = stream::iter(comparisons).map(|comparison| async move {
@@ -106,14 +106,14 @@ pub(super) async fn compare_all(
 }
 
 /// `None` if the original has the last record of the copy.
-async fn compare(comparison: &Comparison, deadline: Instant) -> Option<Mismatch> {
+async fn compare(comparison: &LastRecordCheck, deadline: Instant) -> Option<Mismatch> {
     // A timeout polls once, also after its deadline. Thousands of such requests would hold up the
     // connection.
     if Instant::now() >= deadline {
         return Some(Mismatch::Unknown);
     }
 
-    let Comparison {
+    let LastRecordCheck {
         original,
         copy,
         range,

@@ -17,12 +17,12 @@ const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns when the source responds, or when no stop of these topics needs to wait for it any
 /// longer. Without the final sync, groups reprocess records, and a new group has no offset.
-pub(super) async fn until_answer(context: &MirrorContext, topics: &[Arc<str>]) {
+pub(super) async fn until_source_responds(context: &MirrorContext, topics: &[Arc<str>]) {
     let began_at = Instant::now();
     let is_owed_wait = || {
         // The partitions may have waited for this source already, and that time counts.
         let since_last_answer = context.source_contact.view().since_last_answer;
-        let silent_for = since_last_answer
+        let unresponsive_for = since_last_answer
             .unwrap_or_default()
             .max(began_at.elapsed());
 
@@ -30,7 +30,7 @@ pub(super) async fn until_answer(context: &MirrorContext, topics: &[Arc<str>]) {
         let mut waits = topics
             .iter()
             .map(|topic| model.source_wait(&context.mirror, topic));
-        silent_for < RECORDS && waits.any(|wait| wait.has_answered && !wait.is_abandoned)
+        unresponsive_for < RECORDS && waits.any(|wait| wait.has_answered && !wait.is_abandoned)
     };
 
     while is_owed_wait() {

@@ -35,7 +35,7 @@ pub(super) struct RoundStats {
     pub(super) repeats: i64,
     /// True if the round skips an offset, for example because its partition is PAUSED, or its group
     /// has members on the destination.
-    pub(super) has_uncopied_commits: bool,
+    pub(super) has_unsynced_offsets: bool,
     pub(super) failed: u64,
     /// The groups for which a group or topic permission is missing.
     pub(super) denied: BTreeSet<Arc<str>>,
@@ -109,24 +109,24 @@ impl RoundStats {
         });
     }
 
-    /// Counts a group whose `commits` cannot be applied, because it has members on the destination.
+    /// Counts a group whose `consumer_offsets` cannot be applied, because it has members on the destination.
     /// If it is behind those offsets, it would process records twice after a switch.
     pub(super) fn has_members(
         &mut self,
         destination: &str,
         group: &str,
-        commits: &Offsets,
+        consumer_offsets: &Offsets,
         at_destination: Option<&DestinationGroup>,
     ) {
         self.active += 1;
 
-        let behind = commits.iter().find(|(name, commit)| {
+        let behind = consumer_offsets.iter().find(|(name, commit)| {
             let current =
                 at_destination.and_then(|at_destination| at_destination.offsets.get(*name));
             current.is_none_or(|current| current.offset < commit.offset)
         });
         if let Some((name, commit)) = behind {
-            self.has_uncopied_commits = true;
+            self.has_unsynced_offsets = true;
             self.deferred = Some(format!(
                 "group {} has active members on {destination}, so offset {} of {name} cannot be \
                  committed; stop its consumers there and wait for their session timeout, or add \
@@ -157,7 +157,7 @@ impl RoundStats {
     }
 
     /// Counts an error that stays until an operator acts.
-    pub(super) fn note_lasting(&mut self, message: String) {
+    pub(super) fn note_needs_operator(&mut self, message: String) {
         self.note(Failure {
             message,
             end: FailureEnd::Operator,
@@ -255,7 +255,7 @@ mod tests {
         let of_switch = stats.outcome_of_switch();
         assert!(matches!(of_switch, Err(RoundError::Passing(text)) if text == "members"));
 
-        stats.note_lasting("denied".to_owned());
+        stats.note_needs_operator("denied".to_owned());
         let of_switch = stats.outcome_of_switch();
         assert!(matches!(of_switch, Err(RoundError::Failed(text)) if text == "denied"));
     }

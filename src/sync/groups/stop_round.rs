@@ -14,7 +14,7 @@ use truemirror_kafka::cluster::Topics;
 use super::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, WHOLE_ROUND};
 use super::round::OffsetCopy;
 use super::scope::Scope;
-use super::{invalid_commits, source_wait};
+use super::{invalid_offsets, source_wait};
 use crate::jobs::RoundError;
 
 /// Pause before a last round is repeated, because a coordinator moves or loads.
@@ -26,11 +26,11 @@ const LAST_ROUND_TRIES: u32 = 4;
 impl OffsetCopy {
     /// No later round makes up for a topic's last round, so it is repeated after a retriable error.
     /// True if all offsets were synced. `last_error` survives a cancellation of this call.
-    async fn copy_last_commits(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
+    async fn sync_final_offsets(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
         let mut unreached_rounds = 0_u32;
         while unreached_rounds < LAST_ROUND_TRIES {
             let has_failed = unreached_rounds > 0;
-            if self.is_source_silent(has_failed).await {
+            if self.is_source_unresponsive(has_failed).await {
                 break;
             }
 
@@ -57,7 +57,7 @@ impl OffsetCopy {
             .iter()
             .map(|(topic, _)| Arc::clone(topic))
             .collect();
-        source_wait::until_answer(&self.context, &topics).await;
+        source_wait::until_source_responds(&self.context, &topics).await;
         let scope = Scope::Stopped(topics.into_iter().collect());
 
         // If no stop waits any more, the round must end: other clients may write to the topics,
@@ -85,7 +85,7 @@ impl OffsetCopy {
     async fn last_round(&mut self, scope: &Scope) {
         let mut last_error = None;
         let (is_copied, wait_reason) = loop {
-            let copying = self.copy_last_commits(scope, &mut last_error);
+            let copying = self.sync_final_offsets(scope, &mut last_error);
             let is_copied = timeout(LAST_ROUND, copying).await == Ok(true);
             let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
             if !is_copied || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
@@ -113,7 +113,7 @@ impl OffsetCopy {
         }
 
         loop {
-            let repair = invalid_commits::repair(&self.context, &copies, &self.shares, is_copied);
+            let repair = invalid_offsets::repair(&self.context, &copies, &self.shares, is_copied);
             match Box::pin(repair).await {
                 Ok(()) => return,
                 Err(RoundError::Passing(_) | RoundError::Unreached(_)) => {
@@ -129,7 +129,7 @@ impl OffsetCopy {
 
     /// True if the source has not responded lately, and does not respond now. A failover must not
     /// wait for it.
-    async fn is_source_silent(&self, has_failed: bool) -> bool {
+    async fn is_source_unresponsive(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
         let last_contact = contact.view();
         let limit = match last_contact.since_last_answer {

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::offsets::Committed;
 
-use super::invalid_commits::commit_of;
+use super::invalid_offsets::commit_of;
 
 /// The maximum number of waiting offsets for a group and partition. Another one replaces the
 /// newest.
-const MOST_COMMITS: usize = 64;
+const MAX_WAITING_OFFSETS: usize = 64;
 
 /// True if the source's offset covers work that the destination's offset does not. Parallel
 /// consumers list completed records in the metadata, so new metadata counts too. A lower offset
@@ -26,7 +26,7 @@ pub(super) fn is_ahead(source: &Committed, destination: Option<&Committed>) -> b
 
 /// A committed offset as one round read it.
 #[derive(Debug)]
-pub(super) struct ReadCommit {
+pub(super) struct ObservedOffset {
     pub(super) commit: Committed,
     pub(super) read_at: Instant,
     /// A time at which the group had not committed this offset yet. `None` if this process had not
@@ -36,16 +36,16 @@ pub(super) struct ReadCommit {
 
 /// The offsets of one group in one partition that are ahead of the destination.
 #[derive(Debug, Default)]
-pub(super) struct CommitQueue {
+pub(super) struct OffsetQueue {
     /// The newest offset that may be committed.
     cleared: Option<Committed>,
     /// The oldest comes first.
-    waiting: VecDeque<ReadCommit>,
+    waiting: VecDeque<ObservedOffset>,
     /// When a round last found the group ahead of the destination.
     seen_at: Option<Instant>,
 }
 
-impl CommitQueue {
+impl OffsetQueue {
     /// Notes that a round found the group at `offset`. Higher offsets are dropped, because the
     /// group was rewound and must read those records again.
     pub(super) fn see(&mut self, offset: i64, now: Instant) {
@@ -59,13 +59,13 @@ impl CommitQueue {
     }
 
     /// Adds an offset. Returns false if an earlier round has already read it.
-    pub(super) fn push(&mut self, mut read: ReadCommit) -> bool {
+    pub(super) fn push(&mut self, mut read: ObservedOffset) -> bool {
         let newest = self.waiting.back().map(|newest| &newest.commit);
         if newest.or(self.cleared.as_ref()) == Some(&read.commit) {
             return false;
         }
 
-        if self.waiting.len() >= MOST_COMMITS
+        if self.waiting.len() >= MAX_WAITING_OFFSETS
             && let Some(replaced) = self.waiting.pop_back()
         {
             read.made_after = replaced.made_after;
@@ -77,20 +77,22 @@ impl CommitQueue {
 
 /// By group and partition.
 #[derive(Debug, Default)]
-pub(super) struct WaitingCommits(BTreeMap<Arc<str>, BTreeMap<TopicPartition, CommitQueue>>);
+pub(super) struct WaitingOffsets(BTreeMap<Arc<str>, BTreeMap<TopicPartition, OffsetQueue>>);
 
-impl WaitingCommits {
+impl WaitingOffsets {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn queue(&mut self, group: &Arc<str>, name: &TopicPartition) -> &mut CommitQueue {
+    pub(super) fn queue(&mut self, group: &Arc<str>, name: &TopicPartition) -> &mut OffsetQueue {
         let queues = self.0.entry(Arc::clone(group)).or_default();
         queues.entry(name.clone()).or_default()
     }
 
     /// The oldest waiting offset of each group and partition that has any.
-    pub(super) fn oldest(&self) -> impl Iterator<Item = (&Arc<str>, &TopicPartition, &ReadCommit)> {
+    pub(super) fn oldest(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<str>, &TopicPartition, &ObservedOffset)> {
         self.0.iter().flat_map(|(group, queues)| {
             let queues = queues.iter();
             queues.filter_map(move |(name, queue)| Some((group, name, queue.waiting.front()?)))
@@ -99,7 +101,8 @@ impl WaitingCommits {
 
     /// Clears the offsets that were read before `waiting_from`, or all of them if it is `None`.
     pub(super) fn clear(&mut self, waiting_from: Option<Instant>) {
-        let is_cleared = |read: &ReadCommit| waiting_from.is_none_or(|from| read.read_at < from);
+        let is_cleared =
+            |read: &ObservedOffset| waiting_from.is_none_or(|from| read.read_at < from);
         for queue in self.0.values_mut().flat_map(BTreeMap::values_mut) {
             while queue.waiting.front().is_some_and(is_cleared) {
                 queue.cleared = queue.waiting.pop_front().map(|read| read.commit);
@@ -167,32 +170,34 @@ mod tests {
         let begin = Instant::now();
         let at = |second| begin + Duration::from_secs(second);
 
-        let mut commits = WaitingCommits::default();
+        let mut consumer_offsets = WaitingOffsets::default();
         for (second, offset, is_new) in
             [(1, 10, true), (2, 20, true), (3, 20, false), (4, 30, true)]
         {
-            let read = ReadCommit {
+            let read = ObservedOffset {
                 commit: commit(offset, ""),
                 read_at: at(second),
                 made_after: None,
             };
-            assert_eq!(commits.queue(&group, &name).push(read), is_new);
+            assert_eq!(consumer_offsets.queue(&group, &name).push(read), is_new);
         }
 
-        let allowed = |commits: &WaitingCommits, current: Option<i64>| {
+        let allowed = |consumer_offsets: &WaitingOffsets, current: Option<i64>| {
             let current = current.map(|offset| commit(offset, ""));
-            commits.allowed(&group, &name, current.as_ref()).offset
+            consumer_offsets
+                .allowed(&group, &name, current.as_ref())
+                .offset
         };
-        commits.clear(Some(at(1)));
-        assert_eq!(allowed(&commits, None), 0);
-        assert_eq!(allowed(&commits, Some(5)), 5);
+        consumer_offsets.clear(Some(at(1)));
+        assert_eq!(allowed(&consumer_offsets, None), 0);
+        assert_eq!(allowed(&consumer_offsets, Some(5)), 5);
 
-        commits.clear(Some(at(4)));
-        assert_eq!(allowed(&commits, Some(5)), 20);
-        assert_eq!(allowed(&commits, Some(25)), 25);
+        consumer_offsets.clear(Some(at(4)));
+        assert_eq!(allowed(&consumer_offsets, Some(5)), 20);
+        assert_eq!(allowed(&consumer_offsets, Some(25)), 25);
 
-        commits.queue(&group, &name).see(15, at(5));
-        commits.clear(None);
-        assert_eq!(allowed(&commits, Some(5)), 5);
+        consumer_offsets.queue(&group, &name).see(15, at(5));
+        consumer_offsets.clear(None);
+        assert_eq!(allowed(&consumer_offsets, Some(5)), 5);
     }
 }

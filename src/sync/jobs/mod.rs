@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use truemirror_domain::comparison::{Difference, JobReads};
+use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::status::{JobName, JobStatus};
 use truemirror_metrics::Metrics;
@@ -45,7 +45,7 @@ impl RoundError {
 }
 
 /// A retriable error that lasts longer than this is logged.
-const PASSES_WITHIN: Duration = Duration::from_secs(30);
+const LOG_RETRIABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// The outcomes of one mirror's jobs in this process.
 #[derive(Debug)]
@@ -106,20 +106,20 @@ impl Jobs {
 
     /// True once after a job has failed or recovered, or has found something that affects a switch.
     #[doc(hidden)]
-    pub fn take_news(&self) -> bool {
-        std::mem::take(&mut self.last_reads().has_news)
+    pub fn take_readiness_change(&self) -> bool {
+        std::mem::take(&mut self.last_reads().has_readiness_change)
     }
 
     /// Stores the topics whose final configs the destination would not accept.
     #[doc(hidden)]
-    pub fn validated_final_configs(&self, blockers: Vec<Difference>) {
+    pub fn validated_final_configs(&self, blockers: Vec<ClusterDifference>) {
         self.last_reads().validated_final_configs(blockers);
     }
 
     /// Stores the reason why the producer IDs of both clusters may overlap.
     #[doc(hidden)]
-    pub fn compared_producer_ids(&self, doubt: Option<Difference>) {
-        self.last_reads().compared_producer_ids(doubt);
+    pub fn compared_producer_ids(&self, warning: Option<ClusterDifference>) {
+        self.last_reads().compared_producer_ids(warning);
     }
 
     /// Clears the error of a job that has no work now, and so has no round that could succeed.
@@ -194,7 +194,7 @@ impl Jobs {
                 state.logged = Some(error.clone());
                 (error, false)
             }
-            RoundError::Passing(error) => (error, since.elapsed() >= PASSES_WITHIN),
+            RoundError::Passing(error) => (error, since.elapsed() >= LOG_RETRIABLE_AFTER),
             RoundError::Failed(error) => (error, true),
         };
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_domain::comparison::{Difference, JobReads};
+use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::status::JobName;
 
@@ -15,20 +15,20 @@ use super::RoundError;
 
 #[derive(Debug, Default)]
 pub(crate) struct LastReads {
-    comparisons: BTreeMap<JobName, Dated<Vec<Difference>>>,
-    failures: BTreeMap<JobName, Dated<Difference>>,
+    comparisons: BTreeMap<JobName, Dated<Vec<ClusterDifference>>>,
+    failures: BTreeMap<JobName, Dated<ClusterDifference>>,
     unequal_groups: Option<Dated<BTreeSet<Arc<str>>>>,
     /// The result of the last complete round for all groups.
     synced: SyncedGroups,
     /// The groups with members on the destination, and the offsets that are ahead there.
     conflicting_groups: u64,
     /// The topics whose final configs the destination would not accept.
-    final_configs: Option<Dated<Vec<Difference>>>,
+    final_configs: Option<Dated<Vec<ClusterDifference>>>,
     /// Why the producer IDs of both clusters may overlap.
-    producer_ids: Option<Difference>,
+    producer_ids: Option<ClusterDifference>,
     /// True if something changed that the other site should learn before the next regular
     /// comparison.
-    pub(super) has_news: bool,
+    pub(super) has_readiness_change: bool,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl<T> Dated<T> {
 
 impl LastReads {
     /// Stores the differences that a round found, before it changed anything.
-    pub(crate) fn compared(&mut self, job: JobName, differences: Vec<Difference>) {
+    pub(crate) fn compared(&mut self, job: JobName, differences: Vec<ClusterDifference>) {
         self.comparisons.insert(job, Dated::now(differences));
     }
 
@@ -71,21 +71,21 @@ impl LastReads {
         unequal: Option<BTreeSet<Arc<str>>>,
         conflicting: u64,
     ) {
-        self.has_news |= conflicting > self.conflicting_groups;
+        self.has_readiness_change |= conflicting > self.conflicting_groups;
         self.conflicting_groups = conflicting;
         self.unequal_groups = unequal.map(Dated::now);
     }
 
     pub(crate) fn synced_groups(&mut self, synced: SyncedGroups) {
-        self.has_news |= !synced
+        self.has_readiness_change |= !synced
             .other_inputs
             .keys()
             .eq(self.synced.other_inputs.keys());
         self.synced = synced;
     }
 
-    pub(super) fn validated_final_configs(&mut self, blockers: Vec<Difference>) {
-        self.has_news |= blockers.len()
+    pub(super) fn validated_final_configs(&mut self, blockers: Vec<ClusterDifference>) {
+        self.has_readiness_change |= blockers.len()
             != self
                 .final_configs
                 .as_ref()
@@ -93,15 +93,15 @@ impl LastReads {
         self.final_configs = Some(Dated::now(blockers));
     }
 
-    pub(super) fn compared_producer_ids(&mut self, doubt: Option<Difference>) {
-        self.has_news |= doubt.is_some() != self.producer_ids.is_some();
-        self.producer_ids = doubt;
+    pub(super) fn compared_producer_ids(&mut self, warning: Option<ClusterDifference>) {
+        self.has_readiness_change |= warning.is_some() != self.producer_ids.is_some();
+        self.producer_ids = warning;
     }
 
     pub(super) fn ended(&mut self, job: JobName, outcome: &Result<(), RoundError>) {
         let (cause, has_known_cause) = match outcome {
             Ok(()) => {
-                self.has_news |= self.failures.remove(&job).is_some();
+                self.has_readiness_change |= self.failures.remove(&job).is_some();
                 return;
             }
             Err(RoundError::Unreached(what)) => {
@@ -113,17 +113,17 @@ impl LastReads {
 
         let (subject, done) = job.words();
         let detail = format!("{subject} are not {done}: {cause}");
-        let failure = Difference {
+        let failure = ClusterDifference {
             has_known_cause,
-            ..Difference::named(DifferenceKind::JobFailed, None, job.name(), detail)
+            ..ClusterDifference::named(DifferenceKind::JobFailed, None, job.name(), detail)
         };
         let is_new = self.failures.insert(job, Dated::now(failure)).is_none();
-        self.has_news |= is_new && has_known_cause;
+        self.has_readiness_change |= is_new && has_known_cause;
     }
 
     pub(super) fn forget(&mut self, job: JobName) {
         self.comparisons.remove(&job);
-        self.has_news |= self.failures.remove(&job).is_some();
+        self.has_readiness_change |= self.failures.remove(&job).is_some();
         if job == JobName::Groups {
             self.unequal_groups = None;
             self.synced_groups(SyncedGroups::default());

@@ -14,10 +14,10 @@ const GATHER: Duration = Duration::from_millis(2);
 
 /// It also waits for the previous request, at most this long. So a busy cluster gets fewer and
 /// larger requests.
-const BEHIND_PREVIOUS: Duration = Duration::from_secs(1);
+const MAX_WAIT_FOR_PREVIOUS: Duration = Duration::from_secs(1);
 
 /// A controller rejects a request that writes more than 10,000 records to its metadata log.
-const MOST_METADATA_RECORDS: usize = 5_000;
+const MAX_METADATA_RECORDS: usize = 5_000;
 
 struct OpenBatch<T, R> {
     /// `None` once the request is sent.
@@ -48,7 +48,7 @@ impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
     ) -> futures::future::Shared<BoxFuture<'static, Arc<R>>> {
         let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(batch) = batches.get_mut(receiver).filter(|batch| {
-            batch.metadata_records.saturating_add(metadata_records) <= MOST_METADATA_RECORDS
+            batch.metadata_records.saturating_add(metadata_records) <= MAX_METADATA_RECORDS
         }) && let Some(response) = batch.response.upgrade()
             && let Some(items) = &mut *batch.items.lock().unwrap_or_else(PoisonError::into_inner)
         {
@@ -64,7 +64,9 @@ impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
             .and_then(|batch| batch.response.upgrade());
         let response = async move {
             if let Some(previous) = previous {
-                tokio::time::timeout(BEHIND_PREVIOUS, previous).await.ok();
+                tokio::time::timeout(MAX_WAIT_FOR_PREVIOUS, previous)
+                    .await
+                    .ok();
             }
             tokio::time::sleep(GATHER).await;
             let items = gathered
@@ -101,7 +103,7 @@ mod tests {
         let dropped = join("a", 1, 1);
         let shared = join("a", 2, 1);
         let other = join("b", 3, 1);
-        let large = join("a", 4, MOST_METADATA_RECORDS - 1);
+        let large = join("a", 4, MAX_METADATA_RECORDS - 1);
         drop(dropped);
         assert_eq!(
             [

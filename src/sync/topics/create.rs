@@ -287,7 +287,7 @@ async fn create_closest(
     let requests = &context.requests;
     let timeout = context.request_timeout;
     match requests.create(controller, &wanted.topic, timeout).await {
-        Err(error) if error.blames_a_config() => {}
+        Err(error) if error.is_config_error() => {}
         created => return created.map(|()| wanted.topic.replication_factor),
     }
 

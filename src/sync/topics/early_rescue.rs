@@ -51,12 +51,12 @@ pub(super) async fn rescue_early(
     let facts = RepairFacts::of(context, topic, topics);
     let subject = facts.subject(&[], &record);
 
-    let mut pass = Pass::begin(context, subject, &record).await?;
+    let mut pass = RescuePass::begin(context, subject, &record).await?;
     let outcome = Box::pin(pass.save_new_records(partitions)).await;
     pass.end(outcome).await
 }
 
-struct Pass<'p> {
+struct RescuePass<'p> {
     context: &'p Context,
     subject: Subject<'p>,
     rescue_topic: Arc<str>,
@@ -65,7 +65,7 @@ struct Pass<'p> {
     room: u64,
 }
 
-impl<'p> Pass<'p> {
+impl<'p> RescuePass<'p> {
     async fn begin(
         context: &'p Context,
         subject: Subject<'p>,
@@ -217,8 +217,8 @@ impl<'p> Pass<'p> {
     }
 
     async fn end(mut self, outcome: Result<(), StepError>) -> Result<(), StepError> {
-        let obstacle: Option<Arc<str>> = outcome.err().map(|error| error.text().into());
-        if let (None, Some(reason)) = (&self.progress.obstacle, &obstacle) {
+        let blocker: Option<Arc<str>> = outcome.err().map(|error| error.text().into());
+        if let (None, Some(reason)) = (&self.progress.blocker, &blocker) {
             warn!(
                 mirror = %self.context.mirror, topic = %self.subject.name, %reason,
                 "some records that exist only on {} are not rescued, so retention can delete them; \
@@ -227,7 +227,7 @@ impl<'p> Pass<'p> {
             );
         }
 
-        self.progress.obstacle = obstacle;
+        self.progress.blocker = blocker;
         self.record_progress().await
     }
 

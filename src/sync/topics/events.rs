@@ -12,7 +12,7 @@ use truemirror_coordinator::TurnError;
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::{Hold, TopicAction};
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::cluster::hindrance::Hindrance;
+use truemirror_kafka::cluster::access_blocker::AccessBlocker;
 use truemirror_kafka::cluster::{ClusterError, Metadata};
 
 use super::step_error::StepError;
@@ -45,7 +45,7 @@ pub(super) enum Event {
     /// The topics whose repair waits have had a pass of their early rescue.
     RescuePassEnded,
     /// A check of the copies of deleted topics, or the replacement of one, has finished.
-    CopiesChecked(Checked),
+    CopiesChecked(CopyCheckResult),
     /// The sizes of the copies are measured. The next round repeats a measurement that has failed.
     Measured,
     /// The source's state topic is read to its end for the first time.
@@ -58,7 +58,7 @@ pub(super) enum Event {
 
 /// The result of a check of the copies of deleted topics, or of the replacement of one.
 #[derive(Debug, Default)]
-pub(super) struct Checked {
+pub(super) struct CopyCheckResult {
     /// The topic whose replacement has ended; `None` for a check.
     pub(super) replaced: Option<Arc<str>>,
     /// The recreated topics whose records must be saved now.
@@ -91,9 +91,9 @@ pub(super) enum ListingError {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     #[error("the source does not respond to the Metadata request")]
-    Silent,
+    Unresponsive,
     #[error(transparent)]
-    Hindered(Hindrance),
+    Blocked(AccessBlocker),
 }
 
 /// A step for one topic.

@@ -23,7 +23,7 @@ use super::step_error::StepError;
 
 /// The points in time at which the destination's log start offsets can reveal a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Moment {
+pub(super) enum ExpiryCheckpoint {
     /// The mirror has not moved a log start in this turn.
     BeforeFirstCopy,
     /// The mirror may have moved the log starts of the partitions that it copies.
@@ -35,7 +35,7 @@ pub(super) async fn note_expired(
     topic: &Arc<str>,
     ids: BySide<TopicId>,
     partitions: i32,
-    moment: Moment,
+    moment: ExpiryCheckpoint,
 ) -> Result<(), StepError> {
     // Only an earlier turn says how far the destination was copied to the source. The first turn of
     // this mirror does not: it begins in the partitions that are equal, while others await a repair.
@@ -56,7 +56,7 @@ pub(super) async fn note_expired(
     for (index, turn) in (0..).zip(turns) {
         let last_turn = match turn.running() {
             None => turn.fact.map(|fact| fact.history),
-            Some(_) if moment == Moment::BeforeRemoval => continue,
+            Some(_) if moment == ExpiryCheckpoint::BeforeRemoval => continue,
             Some(_) => match turn_before(context, topic, index, turn) {
                 Some(before) => Some(before),
                 None => continue,

@@ -59,7 +59,7 @@ impl FailedOver {
     /// True if the mirror must not create this new source topic, because the destination has
     /// belonged to clients since the failover. Nothing is recorded, so the topic is mirrored as
     /// soon as any topic is started.
-    pub(super) fn defers(
+    pub(super) fn defers_new_topic(
         &mut self,
         context: &Context,
         selection: &Selection,
@@ -69,7 +69,7 @@ impl FailedOver {
         let mirror = &context.mirror;
         let is_held_back = self.all_stopped
             && !is_own_canary(mirror, name)
-            && model.defers(mirror, name, |stopped, new| {
+            && model.defers_new_topic(mirror, name, |stopped, new| {
                 selection.filter().selects_together(stopped, new)
             });
 

@@ -239,8 +239,8 @@ pub(super) async fn lift_read_fences(
         read_only,
         ..
     } = context;
-    let is_meant = |topic: &Arc<str>| topics.contains(topic);
-    Ok(read_fence::lift(states, mirror, denials(context), read_only, &is_meant).await?)
+    let is_selected = |topic: &Arc<str>| topics.contains(topic);
+    Ok(read_fence::lift(states, mirror, denials(context), read_only, &is_selected).await?)
 }
 
 /// Removes the ACLs that replaced the fence of a stopped topic, and then their record.

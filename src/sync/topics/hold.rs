@@ -33,10 +33,10 @@ use super::context::Context;
 use super::describe::{
     at_destination, at_source, count, destination_configs, destination_defaults, source_configs,
 };
-use super::expired::{Moment, note_expired};
+use super::expired::{ExpiryCheckpoint, note_expired};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::overrides;
-use super::restraint::{note_first_ends, note_late_start};
+use super::repair_guard::{note_first_ends, note_late_start};
 use super::step_error::{StepError, describe_refused, refused_configs};
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
@@ -282,27 +282,27 @@ async fn note_start_of_copy(
     record: &TopicValue,
     partitions: i32,
 ) -> Result<(), StepError> {
-    let is_way_back = context.upstream.has_copied_into(topic, ids.source)
+    let is_failback = context.upstream.has_copied_into(topic, ids.source)
         || context
             .states
             .model()
             .has_copied_into(topic, ids.destination);
-    if is_way_back && record.was_with_clients() && context.last_round.is_some() {
-        inherit_commits(context, topic, partitions).await?;
+    if is_failback && record.belongs_to_clients() && context.last_round.is_some() {
+        inherit_offsets(context, topic, partitions).await?;
     }
 
-    if record.was_with_clients() {
+    if record.belongs_to_clients() {
         Box::pin(note_expired(
             context,
             topic,
             ids,
             partitions,
-            Moment::BeforeFirstCopy,
+            ExpiryCheckpoint::BeforeFirstCopy,
         ))
         .await?;
     }
 
-    if record.first_partitions.is_none() || record.was_with_clients() {
+    if record.first_partitions.is_none() || record.belongs_to_clients() {
         note_first_ends(context, topic).await?;
         note_late_start(context, topic, ids, partitions).await?;
     }
@@ -335,7 +335,7 @@ async fn ensure_restorable(
 
 /// Records that the consumer offsets on the destination predate this mirroring, along with the log
 /// end offsets before the first append.
-async fn inherit_commits(
+async fn inherit_offsets(
     context: &Context,
     topic: &Arc<str>,
     partitions: i32,
@@ -343,7 +343,7 @@ async fn inherit_commits(
     // A recreation has already recorded where the groups resume, and the end offsets of the empty
     // topic would rewind them all to the start.
     let repaired = context.read_note(topic, NoteKind::Repaired).await?;
-    if repaired.as_ref().is_some_and(Note::is_of_recreation) {
+    if repaired.as_ref().is_some_and(Note::is_recreation) {
         return Ok(());
     }
 
@@ -361,7 +361,7 @@ async fn inherit_commits(
 
     let written = context
         .states
-        .inherit_commits(&context.mirror, Arc::clone(topic), ends);
+        .inherit_offsets(&context.mirror, Arc::clone(topic), ends);
     Ok(written.await?)
 }
 

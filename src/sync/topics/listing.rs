@@ -96,6 +96,6 @@ async fn list_source(source: &Cluster, limit: Duration) -> Listing {
     // A refresh in the background has the whole `request_timeout`. If the source is only slow, its
     // response gives the next listing that time too.
     source.request_refresh();
-    let hindrance = source.hindrance(asked_at);
-    Err(hindrance.map_or(ListingError::Silent, ListingError::Hindered))
+    let access_blocker = source.access_blocker(asked_at);
+    Err(access_blocker.map_or(ListingError::Unresponsive, ListingError::Blocked))
 }

@@ -31,10 +31,10 @@ mod permit;
 mod reasons;
 mod recreate;
 mod repair_facts;
+mod repair_guard;
 mod requests;
 mod rescue;
 mod restore;
-mod restraint;
 mod role_changes;
 mod schedule;
 mod selection;
@@ -97,7 +97,7 @@ use self::step_error::StepError;
 use self::steps::StepQueue;
 use self::table::TopicTable;
 use self::topic::{FollowUp, Topic, TopicEvent};
-use self::turns::{Admission, Turns};
+use self::turns::{TurnDecision, Turns};
 use self::unmirrored::{SourceTopics, UnmirroredTopics};
 use self::waiting_repairs::WaitingRepairs;
 use crate::access::read_only::ReadOnly;
@@ -605,7 +605,7 @@ impl TopicReconciler {
             }
             (Err(_), Ok(destination)) => {
                 self.review_unmirrored(None, destination);
-                self.take_destination(None, destination);
+                self.handle_destination_listing(None, destination);
                 self.schedule.retry();
             }
             (_, Err(_)) => self.schedule.retry(),
@@ -683,7 +683,7 @@ impl TopicReconciler {
             Ok(effect) => self.effects.extend(effect),
             Err(reason) => {
                 // Known topics are shown, and can be stopped, as without a source.
-                self.take_destination(None, destination);
+                self.handle_destination_listing(None, destination);
                 for (_, topic) in self.topics.iter_mut() {
                     let event = TopicEvent::SourceReplaced(&reason);
                     topic.on(event, context, &mut self.effects);
@@ -719,7 +719,7 @@ impl TopicReconciler {
                 .review(context, &self.selection, listings, &mut self.effects);
         }
 
-        self.take_destination(Some(source), destination);
+        self.handle_destination_listing(Some(source), destination);
         self.turns.round_started(context);
         for (name, original) in &source.topics {
             let is_held_back =
@@ -745,7 +745,7 @@ impl TopicReconciler {
 
     /// Prepares the topics that do not need the source, or all known topics if there is no
     /// `source`.
-    fn take_destination(&mut self, source: Option<&Metadata>, destination: &Metadata) {
+    fn handle_destination_listing(&mut self, source: Option<&Metadata>, destination: &Metadata) {
         self.endings
             .on_listed(&self.context, source, destination, &mut self.effects);
         for (_, topic) in self.topics.iter_mut() {
@@ -777,15 +777,19 @@ impl TopicReconciler {
 
         let context = &self.context;
         let effects = &mut self.effects;
-        if copy.is_none() && self.failed_over.defers(context, &self.selection, name) {
+        if copy.is_none()
+            && self
+                .failed_over
+                .defers_new_topic(context, &self.selection, name)
+        {
             return;
         }
 
         let copy_id = copy.map(|copy| copy.topic_id);
         match self.turns.admit(context, name, copy_id) {
-            Admission::Reconcile => {}
-            Admission::Wait => return effects.push(Effect::Retry),
-            Admission::Forget => return self.topics.remove_idle(name),
+            TurnDecision::Reconcile => {}
+            TurnDecision::Wait => return effects.push(Effect::Retry),
+            TurnDecision::Forget => return self.topics.remove_idle(name),
         }
 
         let history = copy.map(|copy| {
@@ -897,8 +901,10 @@ impl TopicReconciler {
             self.schedule.round_within(pause);
             self.schedule.check_after(CHECK_PAUSE);
             if context.coordinates() && self.is_known {
-                let silent_for = self.mirror.source_contact.view().since_last_answer;
-                let write = self.additions.end_waits(context, &self.topics, silent_for);
+                let unresponsive_for = self.mirror.source_contact.view().since_last_answer;
+                let write = self
+                    .additions
+                    .end_waits(context, &self.topics, unresponsive_for);
                 self.effects.extend(write);
             }
         }

@@ -24,7 +24,7 @@ pub(super) async fn apply(
 ) -> Result<Values, StepError> {
     let mut outcome = alter(context, connection, topic, &missing).await;
 
-    if outcome.as_ref().is_err_and(AdminError::blames_a_config) {
+    if outcome.as_ref().is_err_and(AdminError::is_config_error) {
         let negotiator = context.negotiator(connection);
         let negotiated = negotiator.overrides(topic, &destination.effective, &mut missing);
         outcome = match negotiated.await {

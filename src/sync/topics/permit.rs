@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::planner::{NoStandby, Plan, Standby};
-use truemirror_domain::failback::restraint::{Restraint, no_permit};
+use truemirror_domain::failback::repair_guard::{RepairGuard, no_permit};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::gate::{Clearance, Destruction, Passage, RescueDue};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::{Approval, Permit};
+use truemirror_domain::state_topic::permit::{Approval, RepairPermit};
 use truemirror_removal::Subject;
 
 use super::context::Context;
@@ -55,7 +55,7 @@ pub(super) async fn prove_standby(
         Err(NoStandby::NoCommand) if plan.new_topics == Direction::Conflict => Err(wait(
             "the pair has a conflict; truemirror status shows it".to_owned(),
         )),
-        Err(NoStandby::NoCommand) => Err(RepairError::Fatal(Restraint::NoCommand.words())),
+        Err(NoStandby::NoCommand) => Err(RepairError::Fatal(RepairGuard::NoCommand.words())),
         Err(NoStandby::Unread | NoStandby::NotCopied) => Err(wait(format!(
             "truemirror does not know yet that {} is the standby of this topic",
             pairing.names.destination
@@ -111,7 +111,7 @@ async fn read_approval(context: &Context, subject: &Subject<'_>) -> Result<Appro
 pub(super) async fn read_permit(
     context: &Context,
     topic: &Arc<str>,
-) -> Result<Option<Permit>, StepError> {
+) -> Result<Option<RepairPermit>, StepError> {
     let note = context.read_note(topic, NoteKind::RepairAllowed).await?;
     Ok(note.as_ref().and_then(Note::permit).cloned())
 }

@@ -74,12 +74,12 @@ pub(super) fn changed_reason(
 
 /// Puts the current policy and the blocker, if any, into the reasons of all partitions that are
 /// waiting for the repair.
-pub(super) async fn show_obstacle(
+pub(super) async fn show_blocker(
     context: &Context,
     topic: &Arc<str>,
-    obstacle: Option<&str>,
+    blocker: Option<&str>,
 ) -> Result<(), StepError> {
-    let repair = obstacle.map_or(Repair::Unhindered, Repair::Waits);
+    let repair = blocker.map_or(Repair::Unhindered, Repair::Waits);
     rewrite(context, topic, |value, recorded| {
         let reason = changed_reason(context, topic, value, repair)?;
         Some((reason, Some(recorded)))
@@ -89,7 +89,7 @@ pub(super) async fn show_obstacle(
 
 /// Records that the partitions no longer differ. Their owners compare both logs again once the
 /// topic's repair mark is removed.
-pub(super) async fn begin_anew(
+pub(super) async fn clear_divergence(
     context: &Context,
     topic: &Arc<str>,
     topic_id: TopicId,
@@ -113,10 +113,10 @@ pub(super) async fn give_up(
     context: &Context,
     topic: &Arc<str>,
     topic_id: TopicId,
-    obstacle: &str,
+    blocker: &str,
 ) -> Result<(), StepError> {
     rewrite(context, topic, |value, recorded| {
-        let reason = present_reason(context, topic, value, Repair::GivenUp(obstacle));
+        let reason = present_reason(context, topic, value, Repair::GivenUp(blocker));
         recorded.differs_in(topic_id).then_some((reason, None))
     })
     .await?;
@@ -126,7 +126,7 @@ pub(super) async fn give_up(
         OnDivergence::Fail | OnDivergence::Recreate => "recreated",
     };
     error!(
-        mirror = %context.mirror, %topic, reason = %obstacle,
+        mirror = %context.mirror, %topic, reason = %blocker,
         "destination topic has diverged from its source and cannot be {repair}"
     );
     Ok(())

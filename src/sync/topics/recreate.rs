@@ -33,7 +33,7 @@ use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
 use truemirror_kafka::admin::replication::replication_factor_of;
-use truemirror_removal::{ClusterCommits, Extent, GroupMoves, Subject, TopicComparison};
+use truemirror_removal::{ClusterGroupOffsets, Extent, GroupMoves, Subject, TopicComparison};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
 
@@ -41,18 +41,18 @@ use super::context::Context;
 use super::create::{create, create_from_record};
 use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
-use super::expired::{Moment, note_expired};
+use super::expired::{ExpiryCheckpoint, note_expired};
 use super::hand_over::take_over;
 use super::own_configs;
 use super::permit::{Admitted, admit, prove_standby, use_permit};
-use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
+use super::reasons::{self, clear_divergence, give_up, partition_states, show_blocker};
 use super::repair_facts::RepairFacts;
+use super::repair_guard::{destination_ends, note_repair, repair_guard};
 use super::rescue::{RescueScope, save_records};
-use super::restraint::{destination_ends, note_repair, restraint};
 use super::step_error::{NO_REPLICATION_FACTOR, RepairError, StepError, refused};
 use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_or_alive};
 use super::truncate::{
-    REMOVED, check_later_steps, foresee_truncation, give_partitions_back, truncate,
+    REMOVED, check_later_steps, give_partitions_back, precheck_truncation, truncate,
 };
 use crate::jobs::polls::{PAUSES, Polls};
 
@@ -65,10 +65,10 @@ const GONE_DEADLINE: Duration = Duration::from_secs(15);
 
 /// The maximum number of actions in one step. A recreation takes four: mark, delete, create, and
 /// remove the mark.
-const MOST_ACTS: usize = 10;
+const MAX_ACTIONS: usize = 10;
 
 /// The outcome of an action on the old topic.
-enum ActOutcome {
+enum ActionOutcome {
     /// The next action follows.
     Continue,
     /// The topic is kept, and its partitions restart with this reason.
@@ -82,20 +82,18 @@ pub(super) async fn recreate(
     topic: &Arc<str>,
     source_topic_id: TopicId,
 ) -> Result<Option<Ready>, StepError> {
-    let outcome = run_acts(context, topic, source_topic_id).await;
+    let outcome = run_actions(context, topic, source_topic_id).await;
     // A former coordinator must not write over the reasons of its successor.
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
     {
-        show_obstacle(context, topic, Some(&error.text()))
-            .await
-            .ok();
+        show_blocker(context, topic, Some(&error.text())).await.ok();
     }
     outcome
 }
 
 /// Reads the facts and performs the next action, until the repair has ended or must wait.
-async fn run_acts(
+async fn run_actions(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
@@ -105,7 +103,7 @@ async fn run_acts(
         destination,
     };
 
-    for _ in 0..MOST_ACTS {
+    for _ in 0..MAX_ACTIONS {
         let record = context.read_record(topic).await?.unwrap_or_default();
         let partitions = partition_states(context, topic).await?;
         let copy = at_destination(context, topic).await?;
@@ -118,7 +116,7 @@ async fn run_acts(
         });
 
         match step {
-            Next::Nothing => return show_obstacle(context, topic, None).await.map(|()| None),
+            Next::Nothing => return show_blocker(context, topic, None).await.map(|()| None),
             Next::Withdraw { topic_id } => {
                 give_partitions_back(context, topic).await?;
                 remove_mark(context, topic, ids(topic_id)).await?;
@@ -188,7 +186,7 @@ async fn run_acts(
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,
             Next::Truncate { .. } => Box::pin(truncate(context, &subject))
                 .await
-                .map(|()| ActOutcome::Kept(REMOVED)),
+                .map(|()| ActionOutcome::Kept(REMOVED)),
             _ => Box::pin(save_and_delete(context, &subject, &record)).await,
         };
 
@@ -197,14 +195,14 @@ async fn run_acts(
         // The action may have taken a long time. Only the coordinator writes its result.
         context.read_record(topic).await?;
         match acted {
-            Ok(ActOutcome::Continue) => continue,
-            Ok(ActOutcome::Kept(reason)) => {
+            Ok(ActionOutcome::Continue) => continue,
+            Ok(ActionOutcome::Kept(reason)) => {
                 if matches!(step, Next::Truncate { .. }) {
                     let ends = destination_ends(context, topic).await?;
                     note_repair(context, topic, ends.clone()).await?;
                     use_permit(context, topic, ends).await?;
                 }
-                begin_anew(context, topic, topic_id, reason).await?;
+                clear_divergence(context, topic, topic_id, reason).await?;
                 // The owners restart their partitions once the topic's record has the new id and no
                 // repair mark.
                 remove_mark(context, topic, ids(topic_id)).await?;
@@ -212,13 +210,13 @@ async fn run_acts(
                     log_end_of_repair(context, topic, "the logs match, and mirroring continues");
                 }
             }
-            Err(RepairError::Fatal(obstacle)) => {
+            Err(RepairError::Fatal(blocker)) => {
                 // While the topic is marked, the owners would replace the reason and start again.
                 if is_marked {
                     remove_mark(context, topic, ids(topic_id)).await?;
                     log_end_of_repair(context, topic, "it was aborted, and the topic stays FAILED");
                 }
-                give_up(context, topic, topic_id, &obstacle).await?;
+                give_up(context, topic, topic_id, &blocker).await?;
             }
             Err(RepairError::Retriable(error)) => return Err(error),
         }
@@ -279,18 +277,18 @@ async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, St
         TopicComparison::Unknown(message) => Err(StepError::Waiting(format!(
             "cannot compare both logs again: {message}"
         ))),
-        TopicComparison::Same | TopicComparison::BehindStop(_) | TopicComparison::Fails(_) => {
-            Ok(false)
-        }
+        TopicComparison::Same
+        | TopicComparison::AheadByControlRecord(_)
+        | TopicComparison::Fails(_) => Ok(false),
     }
 }
 
-fn kept_equal(subject: &Subject<'_>) -> ActOutcome {
+fn kept_equal(subject: &Subject<'_>) -> ActionOutcome {
     info!(
         mirror = %subject.settings.mirror, topic = %subject.name,
         "destination topic is kept: a second comparison does not find the recorded difference"
     );
-    ActOutcome::Kept(
+    ActionOutcome::Kept(
         "a second comparison has found no difference: truemirror keeps the destination topic and \
          goes on",
     )
@@ -298,7 +296,7 @@ fn kept_equal(subject: &Subject<'_>) -> ActOutcome {
 
 /// Marks the topic if it still differs, and if its repair can be completed. Until then its other
 /// partitions keep mirroring.
-async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, RepairError> {
+async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome, RepairError> {
     let topic = subject.name;
     let topic_id = subject.topics.destination.topic_id;
     ensure_transactions_ended_or_alive(subject).await?;
@@ -317,8 +315,8 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
     };
 
     prove_standby(context, topic).await?;
-    if let Some(restraint) = Box::pin(restraint(context, topic, subject.states)).await? {
-        return Err(RepairError::Fatal(restraint.words()));
+    if let Some(repair_guard) = Box::pin(repair_guard(context, topic, subject.states)).await? {
+        return Err(RepairError::Fatal(repair_guard.words()));
     }
 
     let reason = reasons::present_reason(context, topic, value, Repair::Unhindered);
@@ -327,7 +325,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
     let mirror = &context.mirror;
     let site = context.destination.name();
     if context.settings.on_divergence == OnDivergence::Truncate {
-        foresee_truncation(context, subject, partition).await?;
+        precheck_truncation(context, subject, partition).await?;
         warn!(
             site, %mirror, %topic, partition, offset, code, %reason,
             "repair begins: the topic has diverged; truncating the records that exist only on \
@@ -348,8 +346,8 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActOutcome, R
         destination: topic_id,
     };
     set_mark(context, topic, ids).await?;
-    show_obstacle(context, topic, None).await?;
-    Ok(ActOutcome::Continue)
+    show_blocker(context, topic, None).await?;
+    Ok(ActionOutcome::Continue)
 }
 
 /// Saves the records that only the destination has, reads all facts again, and deletes the topic.
@@ -357,7 +355,7 @@ async fn save_and_delete(
     context: &Context,
     subject: &Subject<'_>,
     marked: &TopicValue,
-) -> Result<ActOutcome, RepairError> {
+) -> Result<ActionOutcome, RepairError> {
     let topic = subject.name;
     let copy = subject.topics.destination;
     let source_topic_id = subject.topics.source.topic_id;
@@ -375,7 +373,14 @@ async fn save_and_delete(
 
     // Retention can have overtaken the rescue.
     let ids = subject.topics.map(|topic| topic.topic_id);
-    note_expired(context, topic, ids, count(copy), Moment::BeforeRemoval).await?;
+    note_expired(
+        context,
+        topic,
+        ids,
+        count(copy),
+        ExpiryCheckpoint::BeforeRemoval,
+    )
+    .await?;
 
     // Without its original, the copy may be the only log that still has the records.
     at_source(context, topic, source_topic_id).await?;
@@ -396,12 +401,12 @@ async fn save_and_delete(
     // The next action deals with the records that a producer has written in the meantime.
     let are_given_up = !context.needs_approval(topic) && !context.settings.rescue;
     if !are_given_up && admitted_ends != subject.ends(Side::Destination).await? {
-        return Ok(ActOutcome::Continue);
+        return Ok(ActionOutcome::Continue);
     }
 
-    keep_commits(context, topic, moves).await?;
+    keep_group_offsets(context, topic, moves).await?;
     delete(context, topic, copy.topic_id, standby, clearance).await?;
-    Ok(ActOutcome::Continue)
+    Ok(ActionOutcome::Continue)
 }
 
 /// Determines where the destination's groups resume in the new topic.
@@ -409,20 +414,23 @@ async fn find_group_moves(
     context: &Context,
     subject: &Subject<'_>,
 ) -> Result<GroupMoves, StepError> {
-    let commits = ClusterCommits::read(&context.destination, context.request_timeout).await?;
-    if !commits.hidden.is_empty() {
+    let consumer_offsets =
+        ClusterGroupOffsets::read(&context.destination, context.request_timeout).await?;
+    if !consumer_offsets.hidden.is_empty() {
         warn!(
-            mirror = %context.mirror, topic = %subject.name, groups = abridged(&commits.hidden, 20),
+            mirror = %context.mirror, topic = %subject.name, groups = abridged(&consumer_offsets.hidden, 20),
             "truemirror is not authorized to describe these groups, so it cannot preserve their \
              offsets when it deletes the topic. If they consume it, reset their offsets before \
              their consumers start"
         );
     }
-    Ok(subject.group_moves(Extent::Topic, &commits).await?)
+    Ok(subject
+        .group_moves(Extent::Topic, &consumer_offsets)
+        .await?)
 }
 
 /// Records where the groups resume, because Kafka deletes their offsets along with the topic.
-async fn keep_commits(
+async fn keep_group_offsets(
     context: &Context,
     topic: &Arc<str>,
     moves: GroupMoves,
@@ -433,7 +441,7 @@ async fn keep_commits(
     }
 
     let states = &context.states;
-    let written = states.keep_commits(&context.mirror, Arc::clone(topic), cuts, positions);
+    let written = states.keep_group_offsets(&context.mirror, Arc::clone(topic), cuts, positions);
     Ok(written.await?)
 }
 

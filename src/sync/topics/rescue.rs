@@ -26,7 +26,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::describe::{at_destination, count};
-use super::reasons::show_obstacle;
+use super::reasons::show_blocker;
 use super::step_error::{StepError, refused};
 
 /// Once a rescue has run this long, an earlier blocker is removed from the partitions' reasons.
@@ -59,7 +59,7 @@ pub(super) async fn save_records(
     let goes_on = async {
         sleep(UNDER_WAY).await;
         // The end of the step corrects the reasons in any case.
-        show_obstacle(context, topic, None).await.ok();
+        show_blocker(context, topic, None).await.ok();
         pending().await
     };
     let saved = tokio::select! {
@@ -220,12 +220,12 @@ pub(super) fn rescue_error(
     let tools = context.destination.tools();
     let prefix = rescue_prefix(topic);
     let denied = || {
-        let rights = tools.remedy(
+        let permissions = tools.remedy(
             &["Create", "Write", "Read"],
             &[["--topic", &prefix], PREFIXED].concat(),
         );
         StepError::refusal(format!(
-            "{UNSAVED}: a permission on the rescue topic {rescue_topic} is missing; {rights}"
+            "{UNSAVED}: a permission on the rescue topic {rescue_topic} is missing; {permissions}"
         ))
     };
 

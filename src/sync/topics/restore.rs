@@ -18,7 +18,7 @@ use truemirror_kafka::cluster::{Lane, Topics};
 use super::context::Context;
 use super::describe::at_destination;
 use super::hand_over;
-use super::size_limit::keep_room;
+use super::size_limit::raise_retention_bytes;
 use super::step_error::{StepError, refused_configs};
 use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
 use crate::jobs::polls::PAUSES;
@@ -50,7 +50,7 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
         record.restored_configs.clear();
         record.last_round_made = true;
     }
-    Box::pin(give_back(context, vec![(Arc::clone(topic), record)])).await
+    Box::pin(hand_to_clients(context, vec![(Arc::clone(topic), record)])).await
 }
 
 /// Restores many stopped topics with shared requests. Skips a topic that is a special case:
@@ -76,11 +76,11 @@ pub(super) async fn restore_together(
     if due.is_empty() {
         return Ok(());
     }
-    Box::pin(give_back(context, due)).await
+    Box::pin(hand_to_clients(context, due)).await
 }
 
 /// Fails if a topic still has its config overrides afterwards.
-async fn give_back(
+async fn hand_to_clients(
     context: &Context,
     mut due: Vec<(Arc<str>, TopicValue)>,
 ) -> Result<(), StepError> {
@@ -156,7 +156,7 @@ async fn plan_changes(
 
     // The record of an earlier attempt has the raised limit, which must not be raised again.
     let unmeasured = topics_with(|record| !record.last_round_made);
-    Box::pin(keep_room(context, unmeasured, &mut plans)).await?;
+    Box::pin(raise_retention_bytes(context, unmeasured, &mut plans)).await?;
     Ok(plans)
 }
 

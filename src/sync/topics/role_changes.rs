@@ -14,12 +14,12 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 use truemirror_coordinator::Pairing;
-use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::{Plan, TopicPlan};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::state_topic::early_rescue::{EarlyRescue, Fate};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::offsets::OffsetKind;
@@ -41,7 +41,7 @@ pub(super) struct RoleChanges {
 struct DueNotes {
     activated: Vec<Arc<str>>,
     returned: Vec<Arc<str>>,
-    used_permits: BTreeMap<Arc<str>, Permit>,
+    used_permits: BTreeMap<Arc<str>, RepairPermit>,
     ended_rescues: Vec<Arc<str>>,
     other_state_topic: Option<ShortId>,
 }
@@ -104,7 +104,7 @@ fn activated_topics(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
 }
 
 const fn awaits_permit(planned: &TopicPlan) -> bool {
-    planned.follows_failover && matches!(planned.phase, Phase::Copying)
+    planned.follows_failover && matches!(planned.phase, MirrorPhase::Copying)
 }
 
 /// The topics that are mirrored in this direction after a failover, and have not received that
@@ -122,7 +122,7 @@ fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
 }
 
 /// The permits of the topics whose logs are equal.
-fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, Permit> {
+fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, RepairPermit> {
     let model = context.states.model();
     let mut permits = model.note_values(NoteKind::RepairAllowed, &context.mirror, Note::permit);
     permits.retain(|name, _| {

@@ -135,7 +135,7 @@ pub(super) async fn note_excess(
 }
 
 /// The facts about the stopped topics that have a limit.
-struct Measured {
+struct TopicMeasurements {
     listing: Arc<Metadata>,
     sizes: BySide<Sizes>,
     starts: BTreeMap<Arc<str>, OffsetsByPartition>,
@@ -143,7 +143,7 @@ struct Measured {
 }
 
 /// Raises the planned `retention.bytes` of those `topics` that need more room than their originals.
-pub(super) async fn keep_room(
+pub(super) async fn raise_retention_bytes(
     context: &Context,
     topics: Vec<Arc<str>>,
     plans: &mut Restorations,
@@ -189,7 +189,7 @@ pub(super) async fn keep_room(
     Ok(())
 }
 
-async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<Measured, StepError> {
+async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<TopicMeasurements, StepError> {
     let destination = &context.destination;
     let listing = destination.refresh(Topics::Named(topics.clone())).await?;
     let offsets = async |kind| {
@@ -218,7 +218,7 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<Measured, S
         offsets(OffsetKind::LogStart),
         offsets(OffsetKind::HighWatermark),
     );
-    Ok(Measured {
+    Ok(TopicMeasurements {
         listing,
         sizes: BySide {
             source: source_sizes,
@@ -234,7 +234,7 @@ fn raised_limit(
     context: &Context,
     name: &Arc<str>,
     limit: i64,
-    measured: &Measured,
+    measured: &TopicMeasurements,
 ) -> Option<RaisedLimit> {
     let model = context.states.model();
     let excess_note = model.note(&NoteKind::ExcessBytes.of(&context.mirror, name));

@@ -39,12 +39,12 @@ const RESTORED_TOGETHER: usize = 2_500;
 /// Steps that start in sets, whenever half of the slots are free. The steps of a set then share
 /// every request. If each step started as soon as a slot was free, they would drift apart, and most
 /// requests would have a single topic.
-struct Sets<const PLACES: usize> {
+struct StepBatches<const SLOTS: usize> {
     waiting: VecDeque<(Arc<str>, TopicWork)>,
     running: usize,
 }
 
-impl<const PLACES: usize> Default for Sets<PLACES> {
+impl<const SLOTS: usize> Default for StepBatches<SLOTS> {
     fn default() -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -53,12 +53,12 @@ impl<const PLACES: usize> Default for Sets<PLACES> {
     }
 }
 
-impl<const PLACES: usize> Sets<PLACES> {
+impl<const SLOTS: usize> StepBatches<SLOTS> {
     fn pop_set(&mut self) -> Vec<(Arc<str>, TopicWork)> {
-        if self.running > PLACES / 2 {
+        if self.running > SLOTS / 2 {
             return Vec::new();
         }
-        let count = self.waiting.len().min(PLACES - self.running);
+        let count = self.waiting.len().min(SLOTS - self.running);
         self.running += count;
         self.waiting.drain(..count).collect()
     }
@@ -71,10 +71,10 @@ pub(super) struct StepQueue {
     running: usize,
     /// A controller mutation quota can delay creations and expansions for minutes, so they do not
     /// take the slots of other steps.
-    mutations: Sets<MUTATED_AT_ONCE>,
+    mutations: StepBatches<MUTATED_AT_ONCE>,
     /// Mirroring starts as soon as a topic has its config overrides, so this step does not wait
     /// until all other topics are created.
-    holds: Sets<AT_ONCE>,
+    holds: StepBatches<AT_ONCE>,
     /// Clients wait for these steps, so they have a queue of their own.
     restores: VecDeque<Arc<str>>,
     restoring: usize,
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn the_next_batch_of_steps_starts_when_half_of_the_slots_are_free() {
         for (running, waiting, started) in [(0, 9, 4), (3, 9, 0), (2, 9, 2), (2, 1, 1), (0, 0, 0)] {
-            let mut sets = Sets::<4> {
+            let mut sets = StepBatches::<4> {
                 waiting: (0..waiting)
                     .map(|_| ("t".into(), TopicWork::Hold))
                     .collect(),

@@ -143,7 +143,8 @@ async fn a_mirror_that_is_being_deleted_at_startup_publishes_an_empty_topic_set(
         deleting: true,
         ..MirrorValue::default()
     };
-    let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![mirror(Some(marked))]));
+    let (mut reconciler, shown) =
+        reconciler_of_all(Handle::from_state_records(vec![mirror(Some(marked))]));
     listed(&mut reconciler, &[], &[]);
     let set = Arc::clone(&shown.borrow());
     assert!(set.known && set.topics.is_empty(), "{set:?}");
@@ -161,7 +162,7 @@ async fn a_new_source_topic_is_not_mirrored_after_all_topics_were_stopped() {
             topic.desired = desired;
             topic.stopped_with_all = with_all;
         }
-        let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![record]));
+        let (mut reconciler, _shown) = reconciler_of_all(Handle::from_state_records(vec![record]));
         listed(&mut reconciler, &["t", "new"], &["t"]);
         assert_eq!(reconciler.topics.get("new").is_some(), begins);
     }
@@ -177,7 +178,7 @@ async fn a_topic_missing_from_the_source_fails_unless_it_is_stopped() {
         if let Some(StateValue::Topic(topic)) = &mut record.value {
             topic.desired = desired;
         }
-        let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![record]));
+        let (mut reconciler, _shown) = reconciler_of_all(Handle::from_state_records(vec![record]));
         listed(&mut reconciler, &[], &[]);
         listed(&mut reconciler, &[], &[]);
         let gate = &reconciler.topics.get("t").unwrap().entry().gate;
@@ -187,7 +188,7 @@ async fn a_topic_missing_from_the_source_fails_unless_it_is_stopped() {
 
 #[tokio::test]
 async fn a_deleted_topic_stays_failed_only_if_mirroring_had_started() {
-    let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    let (mut reconciler, shown) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &["t", "new"]);
     assert!(shown.borrow().topics.contains_key("new"));
 
@@ -202,9 +203,9 @@ async fn a_deleted_topic_stays_failed_only_if_mirroring_had_started() {
 
 #[tokio::test]
 async fn without_the_source_only_previously_mirrored_topics_become_ready() {
-    let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    let (mut reconciler, _shown) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);
-    let silent = Err(ListingError::Silent);
+    let silent = Err(ListingError::Unresponsive);
     let listings = BySide {
         source: silent,
         destination: cluster("destination", &["t", "new"]),
@@ -221,7 +222,7 @@ async fn without_the_source_only_previously_mirrored_topics_become_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn topics_are_unknown_until_the_source_state_topic_loads_or_times_out() {
-    let (mut reconciler, shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    let (mut reconciler, shown) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     let at_source = ["t", "__mirror_state"];
     listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
@@ -235,7 +236,7 @@ async fn topics_are_unknown_until_the_source_state_topic_loads_or_times_out() {
 
 #[tokio::test]
 async fn a_topic_loses_its_overrides_when_another_process_restores_its_configs() {
-    let (reconciler, _) = reconciler_of_all(Handle::of_reader(vec![begun()]));
+    let (reconciler, _) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     let hold = truemirror_domain::topics::desired::Hold {
         max_message_bytes: 1,
         tombstones_kept: None,
@@ -336,11 +337,11 @@ async fn reading_configs_from_an_unresponsive_source_ends_when_the_topic_stops()
             })),
         };
 
-        let (reconciler, _) = reconciler_of_all(Handle::of_reader(vec![topic, partition]));
+        let (reconciler, _) = reconciler_of_all(Handle::from_state_records(vec![topic, partition]));
         let TopicReconciler { context, .. } = reconciler;
         let mut context = Arc::into_inner(context).unwrap();
         let options = context.source.options().clone();
-        context.source = Cluster::with_connector(options, Arc::new(Silent)).unwrap();
+        context.source = Cluster::with_connector(options, Arc::new(Unresponsive)).unwrap();
 
         let reading = hold::read_original(&context, &name, TopicId([1; 16]), 1);
         let outcome = tokio::time::timeout(SECOND, reading).await;
@@ -349,9 +350,9 @@ async fn reading_configs_from_an_unresponsive_source_ends_when_the_topic_stops()
 }
 
 /// A network in which connection attempts hang forever.
-struct Silent;
+struct Unresponsive;
 
-impl Connect for Silent {
+impl Connect for Unresponsive {
     fn connect<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(std::future::pending())
     }

@@ -18,7 +18,7 @@ use truemirror_kafka::offsets::transactions::{
     undecided_records,
 };
 use truemirror_kafka::records::log::Log;
-use truemirror_removal::{Obstacle, Subject, Unknown};
+use truemirror_removal::{RepairBlocker, Subject, Unknown};
 
 use super::step_error::StepError;
 
@@ -30,8 +30,8 @@ const WRITE_WATCH: Duration = Duration::from_secs(1);
 /// right before each deletion: a late marker would land in the new topic and take the offset of a
 /// record.
 pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(), StepError> {
-    let obstacle = Box::pin(find_obstacle(subject)).await?;
-    obstacle.map_or(Ok(()), Err)
+    let blocker = Box::pin(find_blocker(subject)).await?;
+    blocker.map_or(Ok(()), Err)
 }
 
 /// Like [`ensure_transactions_ended`], but for the decision to repair, which removes nothing yet.
@@ -41,12 +41,12 @@ pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(
 pub(super) async fn ensure_transactions_ended_or_alive(
     subject: &Subject<'_>,
 ) -> Result<(), StepError> {
-    let Some(obstacle) = Box::pin(find_obstacle(subject)).await? else {
+    let Some(blocker) = Box::pin(find_blocker(subject)).await? else {
         return Ok(());
     };
 
-    let clients_write = Box::pin(gets_client_records(subject)).await?;
-    if clients_write { Ok(()) } else { Err(obstacle) }
+    let clients_write = Box::pin(receives_client_records(subject)).await?;
+    if clients_write { Ok(()) } else { Err(blocker) }
 }
 
 /// Fails unless it is known that no coordinator will write a marker into the destination topic.
@@ -84,8 +84,8 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, Ste
     .await;
     match listed.map_err(|cause| unknown_transactions(subject, &cause))? {
         TransactionListing::Denied => {
-            let obstacle = Obstacle::hidden_transactions();
-            Err(StepError::refusal(obstacle.message(subject.clusters)))
+            let blocker = RepairBlocker::hidden_transactions();
+            Err(StepError::refusal(blocker.message(subject.clusters)))
         }
         // An old cluster cannot list transactions, and neither a permission nor waiting changes
         // that. Its leaders still show the transactions that have records, so the repair continues.
@@ -95,7 +95,7 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, Ste
 
 /// Why the transactions of the topic allow no repair now. The outer error says that they are
 /// unknown.
-async fn find_obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
+async fn find_blocker(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
     let cluster = subject.clusters.destination;
     let timeout = subject.settings.request_timeout;
     let unknown = |cause| unknown_transactions(subject, &cause);
@@ -173,7 +173,7 @@ fn describe_unlisted(
 }
 
 /// True if a client writes a record to the destination topic within [`WRITE_WATCH`].
-async fn gets_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
+async fn receives_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
     let before = subject.ends(Side::Destination).await?;
     sleep(WRITE_WATCH).await;
     let after = subject.ends(Side::Destination).await?;

@@ -12,7 +12,7 @@
 //!   it is a standby.
 //! - `domain::gate` has allowed removing the records that exist only on the destination. The
 //!   brokers truncate a log only if it still has the end offset from that comparison.
-//! - The topic's record still has the mark. The takeover is given `may_cut` to check that again.
+//! - The topic's record still has the mark. The takeover is given `may_truncate` to check that again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use truemirror_takeover::{ALWAYS_PERMITTED, Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 
 use super::context::Context;
-use super::expired::{Moment, note_expired};
+use super::expired::{ExpiryCheckpoint, note_expired};
 use super::permit::{Admitted, admit, prove_standby};
 use super::rescue::{RescueScope, save_records};
 use super::step_error::{RepairError, StepError};
@@ -40,7 +40,7 @@ use super::transactions::ensure_no_marker_follows;
 /// pass is not always enough: a truncation can remove the marker of an earlier transaction, whose
 /// records must then go too, and the cleaner can remove records between a comparison and the
 /// truncation.
-const MOST_PASSES: usize = 8;
+const MAX_PASSES: usize = 8;
 
 /// If a rescue takes longer than this, both logs are compared again before the truncation.
 const COMPARISON_VALID_FOR: Duration = Duration::from_secs(5);
@@ -61,12 +61,12 @@ pub(super) async fn check_later_steps(
 
     let messages: Vec<String> = obstacles
         .iter()
-        .map(|obstacle| obstacle.message(subject.clusters))
+        .map(|blocker| blocker.message(subject.clusters))
         .collect();
     let message = messages.join("; ");
     let is_fatal = obstacles
         .iter()
-        .any(|obstacle| matches!(obstacle, removal::Obstacle::Fatal(_)));
+        .any(|blocker| matches!(blocker, removal::RepairBlocker::Fatal(_)));
     if is_fatal {
         Err(RepairError::Fatal(message))
     } else {
@@ -90,7 +90,7 @@ fn takeover(context: &Context) -> Result<&Takeover, RepairError> {
 
 /// Checks that truemirror can truncate logs, and that this partition has a tail that it is allowed
 /// to remove. Removes nothing.
-pub(super) async fn foresee_truncation(
+pub(super) async fn precheck_truncation(
     context: &Context,
     subject: &Subject<'_>,
     partition: i32,
@@ -113,12 +113,12 @@ pub(super) async fn foresee_truncation(
     }
 
     admit(context, subject, &rescue_starts_of(&surpluses)).await?;
-    check_cuts(context, subject, &surpluses).await
+    check_truncations(context, subject, &surpluses).await
 }
 
 /// Checks that the brokers can remove these tails, and that truemirror may continue mirroring
 /// afterwards.
-async fn check_cuts(
+async fn check_truncations(
     context: &Context,
     subject: &Subject<'_>,
     surpluses: &[(i32, Surplus)],
@@ -132,7 +132,7 @@ async fn check_cuts(
 
 /// Checks in the state topic that the truncation is still wanted. Only the mirror's coordinator
 /// gets a response, and only under its lease.
-fn may_cut(
+fn may_truncate(
     context: &Context,
     topic: &Arc<str>,
     topic_id: TopicId,
@@ -183,7 +183,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
 
     let mut partitions: Vec<i32> = subject.common_partitions().collect();
     let mut saved = Vec::new();
-    for pass in 0..MOST_PASSES {
+    for pass in 0..MAX_PASSES {
         let surpluses = subject.surpluses(partitions).await?;
         let compared_at = Instant::now();
         partitions = surpluses.iter().map(|(index, _)| *index).collect();
@@ -209,7 +209,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         }
 
         Box::pin(ensure_no_marker_follows(subject)).await?;
-        check_cuts(context, subject, &surpluses).await?;
+        check_truncations(context, subject, &surpluses).await?;
 
         let own = rescue_starts_of(&surpluses);
         let admitted = admit(context, subject, &own).await;
@@ -244,11 +244,11 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             topic,
             ids,
             subject.common_partitions().end,
-            Moment::BeforeRemoval,
+            ExpiryCheckpoint::BeforeRemoval,
         )
         .await?;
         let standby = prove_standby(context, topic).await?;
-        may_cut(context, topic, topic_id, standby, clearance).await?;
+        may_truncate(context, topic, topic_id, standby, clearance).await?;
 
         // The end offsets are recorded before the truncation, so that groups are rewound even after
         // a crash.
@@ -259,7 +259,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         let inherited =
             context
                 .states
-                .inherit_commits(&context.mirror, Arc::clone(topic), ends.clone());
+                .inherit_offsets(&context.mirror, Arc::clone(topic), ends.clone());
         inherited.await.map_err(StepError::from)?;
 
         let removed = context
@@ -277,7 +277,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             );
         }
 
-        let permission = || may_cut(context, topic, topic_id, standby, clearance);
+        let permission = || may_truncate(context, topic, topic_id, standby, clearance);
         takeover.cut(&cuts, &permission).await?;
         let narrowed = context
             .states

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{Pairing, StartedBy, TurnError};
-use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, WaitCause};
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::names::abridged;
@@ -25,7 +25,7 @@ use super::events::{Effect, Effects, Event};
 
 /// What a round of the reconciler does with a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum TurnDecision {
     /// Reconcile the topic.
     Reconcile,
     /// Leave the topic as it is until the next round.
@@ -71,36 +71,36 @@ impl Turns {
         context: &Context,
         name: &Arc<str>,
         at_destination: Option<TopicId>,
-    ) -> Admission {
+    ) -> TurnDecision {
         // A round includes a finished topic only until its stop is complete.
         if context.pairing.is_none() || context.states.model().is_finished(&context.mirror, name) {
-            return Admission::Reconcile;
+            return TurnDecision::Reconcile;
         }
         if self.unmirrored.contains_key(name) {
-            return Admission::Forget;
+            return TurnDecision::Forget;
         }
         let Some(planned) = self.planned.get(name) else {
-            return Admission::Wait;
+            return TurnDecision::Wait;
         };
 
         match planned.act {
-            Act::Copy => return Admission::Reconcile,
+            Act::Copy => return TurnDecision::Reconcile,
             Act::Release | Act::Wait(WaitCause::OldView | WaitCause::LogUnread) => {
-                return Admission::Wait;
+                return TurnDecision::Wait;
             }
-            Act::Claim if !is_of_another_mirror(context, name, at_destination) => {
+            Act::Claim if !belongs_to_another_mirror(context, name, at_destination) => {
                 self.due.push(Arc::clone(name));
             }
             // The reconciler rejects the topic, and reports the reason.
-            Act::Claim if context.record(name).is_none() => return Admission::Reconcile,
+            Act::Claim if context.record(name).is_none() => return TurnDecision::Reconcile,
             Act::Claim | Act::Wait(_) => {}
         }
 
         // The partitions of a stopped topic are still reported.
-        if planned.phase == Phase::Stopped && at_destination.is_some() {
-            Admission::Reconcile
+        if planned.phase == MirrorPhase::Stopped && at_destination.is_some() {
+            TurnDecision::Reconcile
         } else {
-            Admission::Forget
+            TurnDecision::Forget
         }
     }
 
@@ -168,25 +168,25 @@ impl Turns {
             return false;
         };
 
-        let has_news = self.is_current && self.has_news(&plan);
-        self.is_current &= !has_news;
+        let needs_new_round = self.is_current && self.needs_new_round(&plan);
+        self.is_current &= !needs_new_round;
 
         if context.coordinates() && !self.is_storing {
             self.store(context, pairing, plan, effects);
         }
-        has_news
+        needs_new_round
     }
 
-    fn has_news(&self, plan: &Plan) -> bool {
+    fn needs_new_round(&self, plan: &Plan) -> bool {
         plan.topics.iter().any(|(name, now)| {
             let is_due = matches!(now.act, Act::Claim | Act::Copy);
             let Some(before) = self.planned.get(name) else {
                 // The reverse mirror may have stopped a topic that is newer than the listings.
-                return is_due || now.phase_of_pair == Phase::Stopped;
+                return is_due || now.phase_of_pair == MirrorPhase::Stopped;
             };
 
-            let has_ended_turn =
-                now.phase_of_pair == Phase::Stopped && before.phase_of_pair != Phase::Stopped;
+            let has_ended_turn = now.phase_of_pair == MirrorPhase::Stopped
+                && before.phase_of_pair != MirrorPhase::Stopped;
             has_ended_turn || (now.act != before.act && (is_due || self.waiting.contains_key(name)))
         })
     }
@@ -294,7 +294,7 @@ impl Turns {
 }
 
 /// True if another mirror into this destination has the topic, or has handed it over to clients.
-fn is_of_another_mirror(
+fn belongs_to_another_mirror(
     context: &Context,
     name: &Arc<str>,
     at_destination: Option<TopicId>,

@@ -45,9 +45,9 @@ enum Finding {
     Cleaned,
     /// The source may never have had the destination's record. A later equal record shows that it
     /// had.
-    Doubtful,
-    /// Like `Doubtful`, but a later record of the same key is also enough for the verdict.
-    DoubtfulKey,
+    Suspect,
+    /// Like `Suspect`, but a later record of the same key is also enough for the verdict.
+    SuspectKey,
     /// One log has the control record of its stop, and the other has a record.
     AtStop,
     Different,
@@ -81,12 +81,12 @@ impl Rules {
             Some(marker) if !is_of_truemirror(marker.producer_id) => Finding::Different,
             Some(_) if lacking_side_was_stopped && common.is_of_stop(offset) => Finding::AtStop,
             _ if lacking_side == Side::Destination => Finding::Cleaned,
-            _ if common.is_behind_reverse_stop(offset) => Finding::Doubtful,
-            Some(_) if is_unproved => Finding::Doubtful,
+            _ if common.is_after_reverse_stop(offset) => Finding::Suspect,
+            Some(_) if is_unproved => Finding::Suspect,
             // The filler can stand for an aborted record: a source that loses the marker of a
             // copied transaction aborts it.
             Some(filler) if self.has_replaced_record(filler) => Finding::Different,
-            Some(_) if offset >= common.below => Finding::DoubtfulKey,
+            Some(_) if offset >= common.below => Finding::SuspectKey,
             _ => Finding::Cleaned,
         }
     }
@@ -119,14 +119,14 @@ impl Rules {
 
 /// The records of both logs at an offset at which they differ.
 #[derive(Clone, Debug)]
-pub(super) struct Mismatch {
+pub(super) struct DivergingRecords {
     pub(super) offset: i64,
     records: BySide<Option<Record>>,
     producer_id: ProducerId,
     finding: Finding,
 }
 
-impl Mismatch {
+impl DivergingRecords {
     pub(super) fn is_one_sided(&self) -> bool {
         self.records.source.is_none() || self.records.destination.is_none()
     }
@@ -148,7 +148,7 @@ impl Mismatch {
 pub(super) struct Outcome {
     /// The first offset at which the logs are not known to have the same origin. A repair truncates
     /// here, and a rescue begins here.
-    pub(super) cut: Option<i64>,
+    pub(super) truncate_at: Option<i64>,
     /// The first control record of a stop in place of a record. Later records can be equal again,
     /// so it can lie below the truncation offset.
     pub(super) at_stop: Option<i64>,
@@ -172,13 +172,13 @@ pub(super) struct BatchEnd {
 
 /// The state of one pass over both logs.
 #[derive(Debug)]
-pub(super) struct Comparison {
+pub(super) struct LogComparison {
     /// Each equal record advances their `common_end`.
     rules: Rules,
     /// The first difference that no later record can explain.
-    difference: Option<Mismatch>,
+    difference: Option<DivergingRecords>,
     /// The first suspected difference after the last equal record.
-    doubt: Option<Mismatch>,
+    suspect: Option<DivergingRecords>,
     /// Later offsets change neither the verdict nor the truncation offset.
     is_over: bool,
     outcome: Outcome,
@@ -186,12 +186,12 @@ pub(super) struct Comparison {
     pub(super) keys: Comparer,
 }
 
-impl Comparison {
+impl LogComparison {
     pub(super) fn new(rules: Rules) -> Self {
         Self {
             rules,
             difference: None,
-            doubt: None,
+            suspect: None,
             is_over: false,
             outcome: Outcome::default(),
             keys: Comparer::compacted_below(rules.compacted_below),
@@ -203,8 +203,8 @@ impl Comparison {
     }
 
     /// The verdict, if the logs end here.
-    pub(super) fn mismatch(&self) -> Option<&Mismatch> {
-        self.difference.as_ref().or(self.doubt.as_ref())
+    pub(super) fn mismatch(&self) -> Option<&DivergingRecords> {
+        self.difference.as_ref().or(self.suspect.as_ref())
     }
 
     pub(super) fn outcome(&self) -> &Outcome {
@@ -231,14 +231,14 @@ impl Comparison {
                 let destination_batch = zip
                     .batch(DESTINATION)
                     .filter(|batch| !batch.records.is_empty());
-                self.take_pair(zip.pair(DESTINATION), destination_batch);
+                self.compare_pair(zip.pair(DESTINATION), destination_batch);
             }
             _ => {}
         }
     }
 
     /// Judges one offset. `written` is the destination's current batch, if that has records.
-    fn take_pair(&mut self, mut pair: RecordsAtOffset<'_>, written: Option<&VisibleBatch>) {
+    fn compare_pair(&mut self, mut pair: RecordsAtOffset<'_>, written: Option<&VisibleBatch>) {
         let rules = self.rules;
         let offset = pair.offset;
 
@@ -258,12 +258,12 @@ impl Comparison {
         let finding = rules.judge(pair);
         self.keys.compare(source_record, destination_record);
         if finding == Finding::Equal {
-            return self.take_equal_pair(pair);
+            return self.record_equal_pair(pair);
         }
 
         let outcome = &mut self.outcome;
         if finding != Finding::Cleaned || offset >= rules.common_end {
-            outcome.cut.get_or_insert(offset);
+            outcome.truncate_at.get_or_insert(offset);
         }
         let source_has_marker = pair
             .source
@@ -285,20 +285,24 @@ impl Comparison {
         }
 
         // A later record with the same key resolves a suspicion that concerns that key.
-        self.doubt.take_if(|doubt| {
-            let doubted_key = doubt.records.destination.as_ref().map(|record| &record.key);
-            let is_same_key = doubted_key == destination_record.map(|record| &record.key);
-            is_same_key && doubt.finding == Finding::DoubtfulKey
+        self.suspect.take_if(|suspect| {
+            let suspect_key = suspect
+                .records
+                .destination
+                .as_ref()
+                .map(|record| &record.key);
+            let is_same_key = suspect_key == destination_record.map(|record| &record.key);
+            is_same_key && suspect.finding == Finding::SuspectKey
         });
 
         let first_of_its_kind = match finding {
             Finding::Equal | Finding::Cleaned => return,
-            Finding::Doubtful | Finding::DoubtfulKey => &mut self.doubt,
+            Finding::Suspect | Finding::SuspectKey => &mut self.suspect,
             Finding::AtStop | Finding::Different => &mut self.difference,
         };
 
         let writer = written.filter(|batch| batch.end_offset > offset);
-        first_of_its_kind.get_or_insert_with(|| Mismatch {
+        first_of_its_kind.get_or_insert_with(|| DivergingRecords {
             offset,
             records: BySide {
                 source: source_record.cloned(),
@@ -315,7 +319,7 @@ impl Comparison {
 
     /// An equal record shows that the logs have the same origin up to here, which resolves all
     /// suspicions.
-    fn take_equal_pair(&mut self, pair: RecordsAtOffset<'_>) {
+    fn record_equal_pair(&mut self, pair: RecordsAtOffset<'_>) {
         // truemirror joins batches, so the rest of one side's batch can be records that the other
         // side has lost. Only the batch that ends first counts as common.
         let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
@@ -323,9 +327,9 @@ impl Comparison {
         self.rules.common_end = self.rules.common_end.max(end.unwrap_or(pair.offset));
 
         self.outcome.is_proved = true;
-        self.outcome.cut = None;
+        self.outcome.truncate_at = None;
         self.outcome.uncopied = None;
-        self.doubt = None;
+        self.suspect = None;
     }
 
     /// During a stop: true if the source's record belongs to a transaction that the copy has left

@@ -74,7 +74,7 @@ fn compacted(common: CommonRecords) -> Rules {
     }
 }
 
-fn verdict(compared: &Comparison) -> Option<i64> {
+fn verdict(compared: &LogComparison) -> Option<i64> {
     compared.mismatch()?.failure().diverged_at()
 }
 
@@ -85,9 +85,9 @@ fn zip(source: &[VisibleBatch], destination: &[VisibleBatch]) -> Zip {
     zip
 }
 
-fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) -> Comparison {
+fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) -> LogComparison {
     let mut zip = zip(source, destination);
-    let mut compared = Comparison::new(rules);
+    let mut compared = LogComparison::new(rules);
     while !compared.is_over()
         && let step @ (ZipEvent::Batch(_) | ZipEvent::Records) = zip.step()
     {
@@ -121,7 +121,11 @@ fn missing_records_are_tolerated_only_in_the_compacted_offset_range() {
         for (source, destination) in [(&whole[..], &cleaned[..]), (&cleaned, &whole)] {
             let compared = compare(rules, source, destination);
             assert_eq!(verdict(&compared), expected, "{compacted_below}");
-            assert_eq!(compared.outcome().cut, expected, "{compacted_below}");
+            assert_eq!(
+                compared.outcome().truncate_at,
+                expected,
+                "{compacted_below}"
+            );
         }
 
         // `verify` has only the comparison of keys.
@@ -214,7 +218,7 @@ fn compaction_does_not_explain_an_abort_at_the_destination() {
 
 #[test]
 fn a_filler_in_place_of_the_latest_record_of_a_key_is_a_suspected_difference() {
-    let is_doubtful = |first, later_key| {
+    let is_suspect = |first, later_key| {
         let valued = |offset, key| {
             let mut batch = record(offset, key);
             batch.records[0].value = Some("value".into());
@@ -229,9 +233,9 @@ fn a_filler_in_place_of_the_latest_record_of_a_key_is_a_suspected_difference() {
         assert_eq!(verdict(&compared), None);
         compared.outcome().has_filled_record && compared.keys.lacks(Side::Destination)
     };
-    assert!(is_doubtful(control(0, TRUEMIRROR), "b"));
-    assert!(!is_doubtful(control(0, TRUEMIRROR), "a"));
-    assert!(!is_doubtful(emptied(0), "b"));
+    assert!(is_suspect(control(0, TRUEMIRROR), "b"));
+    assert!(!is_suspect(control(0, TRUEMIRROR), "a"));
+    assert!(!is_suspect(emptied(0), "b"));
 }
 
 #[test]
@@ -272,7 +276,7 @@ fn a_source_filler_with_a_later_epoch_than_the_mirrored_records_is_a_divergence(
 
 #[test]
 fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
-    let cut = |common, epoch| {
+    let truncate_at = |common, epoch| {
         let filler = VisibleBatch {
             leader_epoch: LeaderEpoch(epoch),
             ..control(0, TRUEMIRROR)
@@ -282,17 +286,23 @@ fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
             &[filler, record(1, "a")],
             &[record(0, "a"), record(1, "a")],
         );
-        assert_eq!(verdict(&compared), compared.outcome().cut);
-        compared.outcome().cut
+        assert_eq!(verdict(&compared), compared.outcome().truncate_at);
+        compared.outcome().truncate_at
     };
     // A difference at offset 0 lowers the end of the copy to 0.
     for copied_end in [0, 2] {
-        assert_eq!(cut(round(Author::Itself, copied_end, None), 0), Some(0));
-        assert_eq!(cut(round(Author::Itself, copied_end, Some(2)), 1), Some(0));
+        assert_eq!(
+            truncate_at(round(Author::Itself, copied_end, None), 0),
+            Some(0)
+        );
+        assert_eq!(
+            truncate_at(round(Author::Itself, copied_end, Some(2)), 1),
+            Some(0)
+        );
     }
-    assert_eq!(cut(round(Author::Itself, 2, Some(2)), 0), None);
-    assert_eq!(cut(round(Author::Itself, 0, Some(0)), 1), None);
-    assert_eq!(cut(CommonRecords::default(), 1), None);
+    assert_eq!(truncate_at(round(Author::Itself, 2, Some(2)), 0), None);
+    assert_eq!(truncate_at(round(Author::Itself, 0, Some(0)), 1), None);
+    assert_eq!(truncate_at(CommonRecords::default(), 1), None);
 }
 
 #[test]
@@ -477,7 +487,7 @@ fn uncompacted_logs_are_truncated_at_the_first_difference_and_all_records_rescue
             .collect();
         let compared = compare(Rules::default(), source, destination);
         assert_eq!(
-            [verdict(&compared), compared.outcome().cut],
+            [verdict(&compared), compared.outcome().truncate_at],
             [different.first().copied(); 2],
             "{source:?} {destination:?}"
         );
@@ -507,21 +517,37 @@ fn diverged_compacted_logs_always_agree_after_truncation() {
     ] {
         for_all_pairs(|source, destination| {
             let compared = compare(compacted(common), source, destination);
-            let Outcome { cut, at_stop, .. } = *compared.outcome();
-            let cut = cut.unwrap_or(OFFSETS);
+            let Outcome {
+                truncate_at,
+                at_stop,
+                ..
+            } = *compared.outcome();
+            let truncate_at = truncate_at.unwrap_or(OFFSETS);
             // In this case the whole log is removed.
-            let cut = if at_stop.is_some_and(|at| at < cut) {
+            let truncate_at = if at_stop.is_some_and(|at| at < truncate_at) {
                 0
             } else {
-                cut
+                truncate_at
             };
             let case = || format!("{common:?} {source:?} {destination:?}");
-            assert!(verdict(&compared).is_none_or(|at| cut <= at), "{}", case());
-            assert!(source != destination || cut == OFFSETS, "{}", case());
-            let after = difference(common, &below(source, cut), &below(destination, cut));
+            assert!(
+                verdict(&compared).is_none_or(|at| truncate_at <= at),
+                "{}",
+                case()
+            );
+            assert!(
+                source != destination || truncate_at == OFFSETS,
+                "{}",
+                case()
+            );
+            let after = difference(
+                common,
+                &below(source, truncate_at),
+                &below(destination, truncate_at),
+            );
             assert_eq!(after, None, "{}", case());
-            let mut kept =
-                (0..cut).filter_map(|at| consumed(source, at).zip(consumed(destination, at)));
+            let mut kept = (0..truncate_at)
+                .filter_map(|at| consumed(source, at).zip(consumed(destination, at)));
             assert!(kept.all(|(theirs, ours)| theirs == ours), "{}", case());
         });
     }

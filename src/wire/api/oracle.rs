@@ -114,7 +114,7 @@ fn facts(debug: &str) -> Vec<String> {
     facts.map(|fact| fact.as_str().to_owned()).collect()
 }
 
-fn same_both_ways<O, T>(name: &str)
+fn round_trips_through_theirs<O, T>(name: &str)
 where
     O: Message + std::fmt::Debug + PartialEq,
     T: Encodable + Decodable + std::fmt::Debug,
@@ -186,10 +186,10 @@ where
 
 #[test]
 fn every_message_round_trips_through_the_kafka_protocol_crate() {
-    for_every_message!(same_both_ways theirs);
+    for_every_message!(round_trips_through_theirs theirs);
 }
 
-fn reads_what_it_wrote<O>(name: &str)
+fn round_trips<O>(name: &str)
 where
     O: Message + std::fmt::Debug + PartialEq,
 {
@@ -205,7 +205,7 @@ where
 
 #[test]
 fn every_mirror_message_round_trips() {
-    for_every_mirror_message!(reads_what_it_wrote);
+    for_every_mirror_message!(round_trips);
 }
 
 fn bad_bytes_are_errors<O: Message>(name: &str) {

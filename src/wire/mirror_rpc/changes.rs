@@ -30,14 +30,14 @@ pub enum TopicRemark {
     /// `recover` retries nothing, and only dismisses the warning about writes after the stop.
     AcknowledgesWrites,
     /// `recover` retries nothing, and only acknowledges some other finding that needed action.
-    AcknowledgesTask,
+    AcknowledgesFinding,
 }
 
 impl TopicRemark {
     const ALL: [Self; 3] = [
         Self::RaisesEpochs,
         Self::AcknowledgesWrites,
-        Self::AcknowledgesTask,
+        Self::AcknowledgesFinding,
     ];
 
     /// Other versions compare these sentences, so they must not change.
@@ -45,7 +45,7 @@ impl TopicRemark {
         match self {
             Self::RaisesEpochs => "the stop raises the leader epochs",
             Self::AcknowledgesWrites => "the recovery acknowledges the writes after the stop",
-            Self::AcknowledgesTask => "acknowledges the task",
+            Self::AcknowledgesFinding => "acknowledges the task",
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
 /// The action that an operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OperatorAct {
+pub enum OperatorAction {
     Start,
     Pause,
     Resume,
@@ -38,7 +38,7 @@ pub enum OperatorAct {
     AbandonSource,
 }
 
-impl OperatorAct {
+impl OperatorAction {
     /// The name of the command. A `typed` name is used only if it is an alias for this action, so
     /// that a caller cannot pass a failover off as a pause.
     pub fn command(self, typed: Option<&str>) -> &'static str {
@@ -62,7 +62,7 @@ impl OperatorAct {
 /// A change request, which needs the operator role.
 #[derive(Clone, Debug)]
 pub struct RequestedChange {
-    pub act: OperatorAct,
+    pub act: OperatorAction,
     pub mirror: Arc<str>,
     pub dry_run: bool,
 }
@@ -105,7 +105,7 @@ macro_rules! changing_calls {
         impl MirrorRequest for $request {
             fn change(&self) -> Option<RequestedChange> {
                 Some(RequestedChange {
-                    act: OperatorAct::$act,
+                    act: OperatorAction::$act,
                     mirror: Arc::clone(&self.mirror_name),
                     dry_run: self.dry_run,
                 })
@@ -132,9 +132,9 @@ changing_calls! {
 impl MirrorRequest for StopMirrorTopicsRequest {
     fn change(&self) -> Option<RequestedChange> {
         let act = if self.switch == SwitchOptionsFields::default() {
-            OperatorAct::Failover
+            OperatorAction::Failover
         } else {
-            OperatorAct::Switch
+            OperatorAction::Switch
         };
         Some(RequestedChange {
             act,
@@ -155,7 +155,7 @@ impl MirrorRequest for StopMirrorTopicsRequest {
 impl MirrorRequest for AbandonSourceRequest {
     fn change(&self) -> Option<RequestedChange> {
         Some(RequestedChange {
-            act: OperatorAct::AbandonSource,
+            act: OperatorAction::AbandonSource,
             mirror: Arc::clone(&self.mirror_name),
             dry_run: false,
         })

@@ -64,18 +64,18 @@ impl fmt::Display for CommandResult {
 
 impl CommandResult {
     /// The result of a request that failed as a whole with this error.
-    pub fn of_error(code: ErrorCode) -> Self {
+    pub fn from_error(code: ErrorCode) -> Self {
         match code {
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Self::NotAuthorized,
             // These errors can come after a part of the change is recorded.
             ErrorCode::REQUEST_TIMED_OUT | ErrorCode::BROKER_NOT_AVAILABLE => Self::Unknown,
-            _ if code.is_of_coordinator() => Self::Unknown,
+            _ if code.is_coordinator_error() => Self::Unknown,
             _ => Self::Refused,
         }
     }
 
     /// The wording for a dry run, which must not read like a change.
-    pub fn of_dry_run(self) -> String {
+    pub fn dry_run_text(self) -> String {
         match self {
             Self::Accepted | Self::Begun | Self::Done => "dry run, nothing changed".to_owned(),
             _ => format!("dry run, {self}"),

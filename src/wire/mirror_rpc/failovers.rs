@@ -16,7 +16,7 @@ use crate::configs_record::MismatchesFields;
 use crate::error_code::ErrorCode;
 use crate::schema::{wire_api, wire_struct};
 use crate::stop_record::{
-    StopFields, StoppedPartitionFields, UnconfirmedFields, age_of_millis, age_to_millis,
+    StopFields, StoppedPartitionFields, UnconfirmedFields, age_from_millis, age_to_millis,
 };
 use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
@@ -165,13 +165,13 @@ impl DescribeCopiesResponse {
     }
 
     pub fn refresh_interval(&self) -> Option<Duration> {
-        age_of_millis(self.refresh_interval_ms)
+        age_from_millis(self.refresh_interval_ms)
     }
 
     pub fn into_observations(self) -> Observations {
         let partitions = self.partitions.into_iter().map(|copy| {
             let observation = Observation {
-                age: age_of_millis(copy.age_ms),
+                age: age_from_millis(copy.age_ms),
                 stop: copy.stop.first().map(StoppedPartitionFields::to_partition),
                 unconfirmed: copy.unconfirmed.offsets(),
             };
@@ -227,7 +227,7 @@ impl DescribeSignsResponse {
     /// Leaves out the positions that only a newer version knows.
     pub fn into_signs(self) -> Signs {
         let signs = self.signs.into_iter().filter_map(|described| {
-            let position = OutsidePosition::of_name(&described.position)?;
+            let position = OutsidePosition::from_name(&described.position)?;
             Some((position, described.sign.to_string()))
         });
         signs.collect()

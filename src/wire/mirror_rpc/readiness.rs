@@ -22,7 +22,7 @@ wire_struct! {
         /// findings. 3: also the lag.
         depth: i8 [0..],
         /// A cluster that takes longer than this counts as unreachable.
-        patience_ms: i32 [0..],
+        timeout_ms: i32 [0..],
         /// A failover is waiting for the response, so a source that has stopped responding gets
         /// less time.
         is_urgent: bool [0..],

@@ -19,7 +19,7 @@ pub const ERROR_ANSWER: [u8; 1] = [1];
 const TOKEN_START_BYTES: usize = 16;
 
 const BEFORE_TOKEN: &[u8] = b"n,,\x01auth=Bearer ";
-const BEHIND_TOKEN: &[u8] = b"\x01\x01";
+const AFTER_TOKEN: &[u8] = b"\x01\x01";
 
 /// A token that cannot be sent. The token is not quoted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +60,7 @@ pub fn first_message(
         BEFORE_TOKEN,
         token.as_bytes(),
         extensions.as_bytes(),
-        BEHIND_TOKEN,
+        AFTER_TOKEN,
     ];
 
     let bytes = parts.iter().map(|part| part.len()).sum();

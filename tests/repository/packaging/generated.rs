@@ -8,7 +8,7 @@ use std::fs;
 use serde_json::{Value, json};
 use truemirror_config::{KeyType, key_types};
 use truemirror_kafka::admin::permissions::Operation;
-use truemirror_preflight::check::{RIGHTS, Resource, When};
+use truemirror_preflight::check::{PERMISSIONS, Resource, When};
 
 use super::kubernetes::root;
 
@@ -43,7 +43,7 @@ fn the_chart_has_the_alerts() {
 #[test]
 fn the_chart_has_the_current_table_of_permissions() {
     let mut yaml = format!("{WRITTEN_BY} src/preflight/check/grants/table.rs.\n");
-    for right in RIGHTS {
+    for right in PERMISSIONS {
         yaml += &format!(
             "- {{when: {:?}, resource: {:?}, source: [{}], destination: [{}]}}\n",
             right.when,
@@ -114,7 +114,7 @@ fn the_manual_has_the_current_table_of_permissions() {
     };
 
     let mut table = HEAD.to_owned();
-    for right in RIGHTS {
+    for right in PERMISSIONS {
         table += &format!(
             "\n| {} | {} | {} | {} |",
             work_in_words(right.when),

@@ -304,18 +304,18 @@ fn run_with_file(all: &[Value], arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-fn rights_of(user: &Value) -> BTreeSet<String> {
-    let mut rights = BTreeSet::new();
+fn permissions_of(user: &Value) -> BTreeSet<String> {
+    let mut permissions = BTreeSet::new();
     for acl in user["spec"]["authorization"]["acls"].as_array().unwrap() {
         let operations = acl["operations"].as_array().unwrap().iter();
-        rights.extend(operations.map(|operation| format!("{operation} {}", acl["resource"])));
+        permissions.extend(operations.map(|operation| format!("{operation} {}", acl["resource"])));
     }
-    rights
+    permissions
 }
 
 /// Compares the `KafkaUser` for a side or a site with the output of `check --grants`. In `values`,
 /// `mirror.` stands for the mirror of the example.
-fn assert_same_rights(values: &str, work: &str, side: &str) {
+fn assert_same_permissions(values: &str, work: &str, side: &str) {
     // These sockets keep their ports, and refuse connections.
     let sockets = [(); 2].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
     let [source, destination] = sockets.each_ref().map(|socket| {
@@ -344,8 +344,8 @@ fn assert_same_rights(values: &str, work: &str, side: &str) {
     let all = resources(ONE, &["--set", &settings]);
     let wanted = serde_saphyr::from_str(&printed(run_with_file(&all, &arguments))).unwrap();
     assert_eq!(
-        rights_of(of_kind(&all, "KafkaUser")[0]),
-        rights_of(&wanted),
+        permissions_of(of_kind(&all, "KafkaUser")[0]),
+        permissions_of(&wanted),
         "{settings}"
     );
 }
@@ -369,14 +369,14 @@ fn the_kafka_user_has_the_permissions_that_check_prints() {
         ("config.state.topic=state", "replay"),
         ("mirror.pair=back,mirror.policy.rescue=false", "failback"),
     ] {
-        assert_same_rights(values, work, "source");
-        assert_same_rights(values, work, "destination");
+        assert_same_permissions(values, work, "source");
+        assert_same_permissions(values, work, "destination");
     }
     let own_keys = "config.site.east.state.topic=state";
-    assert_same_rights(own_keys, "", "east");
+    assert_same_permissions(own_keys, "", "east");
     for values in [groups, takeover] {
-        assert_same_rights(values, "", "east");
-        assert_same_rights(values, "", "west");
+        assert_same_permissions(values, "", "east");
+        assert_same_permissions(values, "", "west");
     }
 }
 

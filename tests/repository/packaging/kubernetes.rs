@@ -175,12 +175,12 @@ fn each_pod_is_scheduled_next_to_the_broker_whose_id_it_has() {
 }
 
 /// Operations by type and name of the resource.
-type Rights = BTreeMap<(String, String), BTreeSet<String>>;
+type Permissions = BTreeMap<(String, String), BTreeSet<String>>;
 
 /// The permissions in the commands of docs/reference/permissions.md for one side.
-fn documented(side: &str) -> Rights {
+fn documented(side: &str) -> Permissions {
     let page = std::fs::read_to_string(root().join("docs/reference/permissions.md")).unwrap();
-    let mut rights = Rights::new();
+    let mut permissions = Permissions::new();
     let operation = Regex::new("--operation ([A-Za-z]+)").unwrap();
     let resource = Regex::new("--(topic|group|cluster)(?: ([^ ]+))?$").unwrap();
     for line in page
@@ -192,13 +192,13 @@ fn documented(side: &str) -> Rights {
             .get(2)
             .map_or("", |name| name.as_str().trim_matches('\''));
         let operations = operation.captures_iter(line).map(|one| one[1].to_owned());
-        rights
+        permissions
             .entry((found[1].to_owned(), name.to_owned()))
             .or_default()
             .extend(operations);
     }
-    assert!(!rights.is_empty());
-    rights
+    assert!(!permissions.is_empty());
+    permissions
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn the_strimzi_user_has_exactly_the_documented_permissions() {
         assert_eq!(user["apiVersion"], "kafka.strimzi.io/v1");
         assert_eq!(user["spec"]["authentication"]["type"], "tls");
         assert_eq!(user["spec"]["authorization"]["type"], "simple");
-        let mut granted = Rights::new();
+        let mut granted = Permissions::new();
         for acl in user["spec"]["authorization"]["acls"].as_array().unwrap() {
             let text = |key: &str| acl["resource"][key].as_str().unwrap_or_default().to_owned();
             let operations = texts(&acl["operations"]).into_iter().map(ToOwned::to_owned);

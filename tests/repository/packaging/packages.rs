@@ -59,9 +59,9 @@ fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
     let tree = scratch.path().join("tree");
     let words = [package.to_str().unwrap(), tree.to_str().unwrap()];
     run("dpkg-deb", &["--raw-extract", words[0], words[1]], &output);
-    the_tree_is_complete(&tree);
-    the_completion_completes(&tree);
-    the_service_starts_what_is_installed(&tree);
+    assert_tree_is_complete(&tree);
+    assert_completions_work(&tree);
+    assert_unit_starts_installed_binary(&tree);
 
     let archive = ending(&output, ".tar.gz");
     run("tar", &["-xzf", archive.to_str().unwrap()], scratch.path());
@@ -81,10 +81,10 @@ fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
         fs::read(unpacked.join("truemirror.cdx.json")).unwrap(),
         listed
     );
-    the_list_names_what_is_inside(&listed);
+    assert_sbom_lists_dependencies(&listed);
 }
 
-fn the_tree_is_complete(tree: &Path) {
+fn assert_tree_is_complete(tree: &Path) {
     let control = fs::read_to_string(tree.join("DEBIAN/control")).unwrap();
     for line in ["Package: truemirror", &format!("Version: {VERSION}")] {
         assert!(
@@ -122,7 +122,7 @@ fn the_tree_is_complete(tree: &Path) {
 }
 
 /// Calls the packaged completion script as bash does on the tab key.
-fn the_completion_completes(tree: &Path) {
+fn assert_completions_work(tree: &Path) {
     const ASK: &str = "source usr/share/bash-completion/completions/truemirror
         COMP_WORDS=(truemirror \"$@\") COMP_CWORD=$#
         _truemirror truemirror \"${@: -1}\" \"${COMP_WORDS[COMP_CWORD - 1]}\"
@@ -140,7 +140,7 @@ fn the_completion_completes(tree: &Path) {
     }
 }
 
-fn the_service_starts_what_is_installed(tree: &Path) {
+fn assert_unit_starts_installed_binary(tree: &Path) {
     let unit = fs::read_to_string(tree.join("lib/systemd/system/truemirror.service")).unwrap();
     let start = unit
         .lines()
@@ -160,7 +160,7 @@ fn the_service_starts_what_is_installed(tree: &Path) {
     );
 }
 
-fn the_list_names_what_is_inside(listed: &[u8]) {
+fn assert_sbom_lists_dependencies(listed: &[u8]) {
     let listed: Value = serde_json::from_slice(listed).unwrap();
     assert_eq!(listed["specVersion"], "1.5");
     assert_eq!(listed["metadata"]["component"]["version"], VERSION);

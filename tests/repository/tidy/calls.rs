@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 
-use super::circles::{Graph, keep_circles};
+use super::circles::{Graph, keep_cycles};
 use super::source::{code_text, files, module_path, report, take_item};
 
 /// Types that only route between parts, and the file that has all of their methods.
@@ -92,7 +92,7 @@ fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
 
 /// Describes the calls that are part of a cycle. A call counts if its receiver is `self`, or a name
 /// that the file declares with this type.
-fn circles_of_calls(files: &[File]) -> Vec<String> {
+fn call_cycles(files: &[File]) -> Vec<String> {
     let method = Regex::new(r"(?m)^    (?:\S+ )*fn (\w+)").unwrap();
     let mut faults = Vec::new();
     let on_self = Regex::new(r"\b(?:self\s*\.|Self::)(\w+)").unwrap();
@@ -143,7 +143,7 @@ fn circles_of_calls(files: &[File]) -> Vec<String> {
                 .or_default()
                 .insert(String::clone(callee));
         }
-        keep_circles(&mut graph);
+        keep_cycles(&mut graph);
         for ((caller, callee), methods) in calls {
             if graph
                 .get(caller)
@@ -160,7 +160,7 @@ fn circles_of_calls(files: &[File]) -> Vec<String> {
 
 #[test]
 fn methods_in_several_files_do_not_call_each_other_in_a_cycle() {
-    report(&circles_of_calls(&product()));
+    report(&call_cycles(&product()));
 }
 
 #[test]
@@ -198,6 +198,6 @@ fn call_cycles_between_files_are_detected() {
         let second = format!("{more}\nimpl A {{\n    pub(super) fn two(&self) {{ {body} }}\n}}");
         let files = [("src/a/mod.rs", first), ("src/a/b.rs", &second)];
         let files = files.map(|(name, code)| (name.to_owned(), code.to_owned()));
-        assert_eq!(circles_of_calls(&files).len(), faults, "{second}");
+        assert_eq!(call_cycles(&files).len(), faults, "{second}");
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// Keeps only the files that are part of a cycle, or lie between two cycles.
-pub(super) fn keep_circles(graph: &mut Graph) {
+pub(super) fn keep_cycles(graph: &mut Graph) {
     loop {
         let before = graph.len();
         let users: BTreeSet<_> = graph.keys().cloned().collect();
@@ -29,7 +29,7 @@ fn dependency_cycles_are_detected() {
         let imports = circles.entry(importer.to_owned()).or_default();
         imports.insert(imported.to_owned());
     }
-    keep_circles(&mut circles);
+    keep_cycles(&mut circles);
     let found: Vec<_> = circles.keys().map(String::as_str).collect();
     assert_eq!(found, ["b", "c"]);
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::circles::{Graph, keep_circles};
+use super::circles::{Graph, keep_cycles};
 use super::source::{code_text, files, module_path, report};
 
 /// How long the name at the start of `text` is.
@@ -87,7 +87,7 @@ fn files_of_a_folder_do_not_import_each_other_in_a_cycle() {
     }
     let mut faults = Vec::new();
     for (folder, mut imports) in folders {
-        keep_circles(&mut imports);
+        keep_cycles(&mut imports);
         for (importer, imported) in imports {
             faults.push(format!("{folder}: circle: {importer} imports {imported:?}"));
         }

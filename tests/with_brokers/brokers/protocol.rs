@@ -130,7 +130,7 @@ async fn a_lost_fetch_session_is_recreated() {
             answer.responses.clear();
         });
         proxy
-            .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(refuse)).once())
+            .add_and_wait_until_applied(Rule::on(FETCH, Action::ReplaceAnswer(refuse)).once())
             .await;
         let delivered = load.delivered();
         mirrored_beyond(&mut daemon, &topic, delivered).await;
@@ -193,7 +193,7 @@ async fn mirroring_survives_a_lagging_follower_and_a_preferred_read_replica() {
     });
     source
         .proxy()
-        .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(elsewhere)).times(4))
+        .add_and_wait_until_applied(Rule::on(FETCH, Action::ReplaceAnswer(elsewhere)).times(4))
         .await;
     produce(source, &topic, 0, &records(2, 10)).await;
     arrives(source, destination, &topic).await;

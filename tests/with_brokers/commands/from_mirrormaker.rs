@@ -86,10 +86,11 @@ async fn a_pair_does_not_mirror_back_the_prefixed_topics_of_mirrormaker() {
     let (code, printed) = offline("init", &file, &arguments).await;
     assert_eq!(code, Some(0), "{printed}");
 
-    let (_, way_back) = offline("plan", &file, &["--site", "eu"]).await;
+    let (_, reverse_mirror) = offline("plan", &file, &["--site", "eu"]).await;
     assert!(
-        way_back.contains("on eu, for mirroring from us") && !way_back.contains(&old_copy),
-        "{way_back}"
+        reverse_mirror.contains("on eu, for mirroring from us")
+            && !reverse_mirror.contains(&old_copy),
+        "{reverse_mirror}"
     );
 
     // Earlier versions wrote files without this pattern.
@@ -191,9 +192,9 @@ mod long {
     use crate::support::HANG;
     use crate::support::daemon::Daemon;
     use crate::support::operate::check;
-    use crate::support::security::{Authority, PASSWORD, add_scram_user, with_sasl, with_tls};
+    use crate::support::security::{PASSWORD, TestCa, add_scram_user, with_sasl, with_tls};
     use crate::support::shell::{admin_file, paste};
-    use crate::support::status::hold_to;
+    use crate::support::status::check_time_limit;
     use crate::support::steps::arrives;
 
     /// Runs keytool on a JKS store in `directory`.
@@ -214,8 +215,8 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn mm2_properties_and_jks_stores_lead_to_a_mirror_that_passes_a_drill() {
-        let authority = Authority::new("first-day");
-        let directory = authority.directory();
+        let test_ca = TestCa::new("first-day");
+        let directory = test_ca.directory();
         let path = |name: &str| directory.join(name).display().to_string();
         let own_key =
             format!("-genkeypair -keyalg EC -alias mm2 -dname CN=mm2 -keypass {PASSWORD}");
@@ -230,7 +231,7 @@ mod long {
 
         let side = async |name: &str| {
             let cluster = cluster(name, "SASL_SSL", |options| {
-                let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
+                let broker = test_ca.issue("broker", &["127.0.0.1", "localhost"]);
                 let users = format!(
                     "org.apache.kafka.common.security.plain.PlainLoginModule required user_admin=\"{PASSWORD}\" user_mirror=\"{PASSWORD}\";"
                 );
@@ -297,7 +298,7 @@ mod long {
         let ports = "\n[listener]\nbind = \"127.0.0.1:0\"\n\n[http]\nbind = \"127.0.0.1:0\"\n";
         let mut daemon = Daemon::start(&(written + ports));
         arrives(&source, &destination, &["orders"]).await;
-        hold_to(
+        check_time_limit(
             Duration::from_secs(60),
             "init, grants, run",
             begin.elapsed(),

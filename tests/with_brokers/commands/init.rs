@@ -109,11 +109,11 @@ async fn init_detects_tls_and_sasl_and_reports_missing_settings() {
     let login = login_pair().await;
     let topic = unique("init-secure");
     secure.source.create_topic(&topic, 1, 1, &[]).await;
-    let us = secure.authority.issue("truemirror", &[]);
-    let ca = format!("ca_file={}", secure.authority.ca_file().display());
+    let us = secure.test_ca.issue("truemirror", &[]);
+    let ca = format!("ca_file={}", secure.test_ca.ca_file().display());
     let cert = format!("cert_file={}", us.cert_file.display());
     let key = format!("key_file={}", us.key_file.display());
-    let password = secret_file(login.authority.directory(), PASSWORD);
+    let password = secret_file(login.test_ca.directory(), PASSWORD);
     let password = format!("password_file={}", password.display());
     let from = secure.source.bootstrap();
     let to = login.destination.bootstrap();
@@ -207,7 +207,7 @@ async fn interactive_init_prompts_for_the_required_security_settings_with_python
     let login = login_pair().await;
     let topic = unique("init-asked");
     secure.source.create_topic(&topic, 1, 1, &[]).await;
-    let us = secure.authority.issue("truemirror", &[]);
+    let us = secure.test_ca.issue("truemirror", &[]);
     let path = |path: &Path| path.display().to_string();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
@@ -225,7 +225,7 @@ async fn interactive_init_prompts_for_the_required_security_settings_with_python
         // A file without a certificate, and the certificate of somebody else.
         ("No such file", &path(&us.key_file)),
         ("CA certificate file for eu", &path(&us.cert_file)),
-        ("untrusted CA", &path(&secure.authority.ca_file())),
+        ("untrusted CA", &path(&secure.test_ca.ca_file())),
         ("Client certificate file (PEM)", &path(&us.cert_file)),
         ("Private key file (PEM)", &path(&us.key_file)),
         ("Brokers of us", &login.destination.bootstrap()),

@@ -107,9 +107,9 @@ async fn a_one_way_config_deletes_nothing_and_its_reverse_keeps_records_out_of_t
     assert_eq!(config.mirrors[0].policy.on_divergence, OnDivergence::Fail);
     assert_eq!(config.mirrors[0].fill.method, Method::Takeover);
 
-    let (_, way_back) = offline("reverse", &run.file, &[]).await;
+    let (_, reverse_config) = offline("reverse", &run.file, &[]).await;
     assert!(
-        Config::parse("back", &way_back, None)
+        Config::parse("back", &reverse_config, None)
             .unwrap()
             .log
             .hide_records

@@ -84,14 +84,14 @@ async fn effective(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
 }
 
 /// One mirror of a pair.
-struct Way<'c> {
+struct Direction<'c> {
     mirror: &'static str,
     daemon: Daemon,
     from: &'c KafkaCluster,
     to: &'c KafkaCluster,
 }
 
-impl Way<'_> {
+impl Direction<'_> {
     /// Returns the effective values on the cluster that is active afterwards.
     async fn move_topic(&mut self, command: &str, topic: &str) -> Vec<String> {
         produce(
@@ -136,13 +136,13 @@ async fn assert_preserved(
 
         let (forth, mut back) = start_pair(home, away, &[&topic], RECREATE).await;
         wait_standing_by(&mut back).await;
-        let mut forth = Way {
+        let mut forth = Direction {
             mirror: "test",
             daemon: forth,
             from: home,
             to: away,
         };
-        let mut back = Way {
+        let mut back = Direction {
             mirror: "test-back",
             daemon: back,
             from: away,

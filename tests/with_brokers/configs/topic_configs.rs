@@ -62,7 +62,7 @@ pub(crate) async fn set(cluster: &KafkaCluster, topic: &str, entries: &[(&str, O
 
 /// Changes configs of a mirrored topic on the destination, and waits until the daemon logs that it
 /// has reverted `key`. That may happen before the change is visible to anyone else.
-async fn set_in_vain(
+async fn set_until_reverted(
     daemon: &Daemon,
     destination: &KafkaCluster,
     topic: &str,
@@ -356,7 +356,7 @@ async fn configs_are_synced_without_warnings_except_for_cluster_specific_ones() 
         ("flush.messages", Some("5")),
         ("unclean.leader.election.enable", Some("true")),
     ];
-    set_in_vain(&daemon, destination, &topic, "flush.messages", &by_hand).await;
+    set_until_reverted(&daemon, destination, &topic, "flush.messages", &by_hand).await;
     // One is added, one is changed.
     let changes = [
         ("segment.ms", Some("8765432")),
@@ -382,7 +382,7 @@ async fn configs_are_synced_without_warnings_except_for_cluster_specific_ones() 
     wait_has(destination, &topic, &defaults).await;
     // The daemon reverts a manual config change at the destination.
     let by_hand = [("segment.ms", Some("1")), ("retention.ms", Some("5"))];
-    set_in_vain(&daemon, destination, &topic, "segment.ms", &by_hand).await;
+    set_until_reverted(&daemon, destination, &topic, "segment.ms", &by_hand).await;
     wait_has(destination, &topic, &defaults).await;
     wait_has(destination, &topic, &[("retention.ms", "-1")]).await;
     let lines = daemon.warnings();

@@ -42,7 +42,11 @@ async fn assert_verified(daemon: &Daemon) {
     assert_eq!(code, Some(0), "{printed}");
 }
 
-async fn holes_stay_no_difference(old: &KafkaCluster, new: &KafkaCluster, cleaned: &KafkaCluster) {
+async fn assert_holes_are_not_divergence(
+    old: &KafkaCluster,
+    new: &KafkaCluster,
+    cleaned: &KafkaCluster,
+) {
     let topic = unique("once-compacted");
     let configs = ConfigOf::Topic(topic.clone());
     old.create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
@@ -77,11 +81,11 @@ async fn holes_stay_no_difference(old: &KafkaCluster, new: &KafkaCluster, cleane
 #[tokio::test(flavor = "multi_thread")]
 async fn holes_from_earlier_compaction_on_the_source_are_not_divergence() {
     let (old, new) = shared_pair().await;
-    holes_stay_no_difference(old, new, old).await;
+    assert_holes_are_not_divergence(old, new, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holes_from_earlier_compaction_on_the_destination_are_not_divergence() {
     let (old, new) = shared_pair().await;
-    holes_stay_no_difference(old, new, new).await;
+    assert_holes_are_not_divergence(old, new, new).await;
 }

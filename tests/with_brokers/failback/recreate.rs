@@ -178,14 +178,14 @@ async fn an_existing_destination_topic_with_different_records_is_recreated() {
     assert_eq!(lines.len(), 1, "{lines:#?}");
 }
 
-pub(super) const RESTRAINED: &str = "again since its last repair";
+pub(super) const REPAIR_GUARD_MESSAGE: &str = "again since its last repair";
 
 /// Approves another repair, because truemirror repairs a topic automatically only once.
 async fn allow_further_repair(daemon: &mut Daemon, topic: &str) {
     eventually!(
         "the topic stays",
         [shown = text(&operate(daemon, &["describe", "--json"]).await.stdout)],
-        shown.contains(RESTRAINED)
+        shown.contains(REPAIR_GUARD_MESSAGE)
     );
     topic_command(daemon, "recover", topic).await;
 }
@@ -237,7 +237,9 @@ async fn a_recreation_interrupted_by_kills_completes_and_deletes_the_topic_only_
     arrives(source, destination, &[&topic]).await;
     let failed = daemon.log_lines_with(&["ERROR"]);
     assert!(
-        failed.iter().all(|line| line.contains(RESTRAINED)),
+        failed
+            .iter()
+            .all(|line| line.contains(REPAIR_GUARD_MESSAGE)),
         "{failed:#?}"
     );
 }
@@ -300,7 +302,7 @@ async fn two_processes_recreate_a_topic_once_whichever_owns_the_diverged_partiti
     let lines: Vec<_> = sidecars
         .iter()
         .flat_map(announced)
-        .filter(|line| !line.contains(RESTRAINED))
+        .filter(|line| !line.contains(REPAIR_GUARD_MESSAGE))
         .collect();
     assert_eq!(lines.len(), 2, "{lines:#?}");
 }
@@ -486,7 +488,12 @@ fn start_back(b: &KafkaCluster, a: &KafkaCluster, topic: &str, extra: &str) -> D
 
 /// Waits until the stopped forward mirror has refreshed the topics of both clusters again, and
 /// asserts that it has logged no warning or error about the topic.
-async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, topic: &str) {
+async fn assert_stopped_without_warnings(
+    daemon: &mut Daemon,
+    a: &KafkaCluster,
+    b: &KafkaCluster,
+    topic: &str,
+) {
     let later = later(topic);
     a.create_topic(&later, 1, 1, &[]).await;
     produce(a, &later, 0, &records(7, 3)).await;
@@ -551,7 +558,7 @@ async fn failback_to_a_log_with_unmirrored_records_fails_and_changes_nothing() {
     );
     assert_eq!(after, before);
     assert_eq!(end_of(b, &topic).await, 15);
-    looks_content(&mut there, a, b, &topic).await;
+    assert_stopped_without_warnings(&mut there, a, b, &topic).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -570,7 +577,7 @@ async fn failback_with_recreate_logs_what_it_deletes_and_mirrors_the_new_records
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("offset=10"), "{}", lines[0]);
     // The stopped mirror is not affected. New records flow in one direction only.
-    looks_content(&mut there, a, b, &topic).await;
+    assert_stopped_without_warnings(&mut there, a, b, &topic).await;
     produce(b, &topic, 0, &records(4, 5)).await;
     arrives(b, a, &[&topic]).await;
 
@@ -603,5 +610,5 @@ async fn failback_after_a_lossless_stop_continues_at_the_end_of_the_log() {
     assert_eq!(end_of(a, &topic).await, 20);
     assert_eq!(topic_id(a, &topic).await, before.0);
     assert!(batches(a, &topic, 0).await.starts_with(&before.1));
-    looks_content(&mut there, a, b, &topic).await;
+    assert_stopped_without_warnings(&mut there, a, b, &topic).await;
 }

@@ -40,7 +40,7 @@ use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, stop_and_time, wait_in};
 
 const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
-pub(super) const WAITS: &str = "truemirror waits at an obstacle";
+pub(super) const BLOCKED_MESSAGE: &str = "truemirror waits at an obstacle";
 
 pub(super) fn recreating(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> String {
     config(
@@ -91,7 +91,13 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
         recreating(source, destination, &topic)
     ));
     let grants_transactions = "--operation Describe --transactional-id '*'";
-    wait_failed(&mut daemon, &topic, 0, &[WAITS, grants_transactions]).await;
+    wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &[BLOCKED_MESSAGE, grants_transactions],
+    )
+    .await;
     let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert!(printed.contains(grants_transactions), "{printed}");
 
@@ -101,7 +107,7 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     )
     .await;
     let grants_create = format!("--operation Create --topic {topic}");
-    wait_failed(&mut daemon, &topic, 0, &[WAITS, &grants_create]).await;
+    wait_failed(&mut daemon, &topic, 0, &[BLOCKED_MESSAGE, &grants_create]).await;
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;
     assert_eq!(code, Some(1), "{printed}");
     for words in [
@@ -114,7 +120,13 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     }
 
     acls::delete(destination, Some(&no_create)).await;
-    let reason = wait_failed(&mut daemon, &topic, 0, &[WAITS, "control records"]).await;
+    let reason = wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &[BLOCKED_MESSAGE, "control records"],
+    )
+    .await;
     assert!(!reason.contains(&grants_create), "{reason}");
 
     acls::create(
@@ -122,7 +134,13 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
         &[allow((CLUSTER, "kafka-cluster", LITERAL), CLUSTER_ACTION)],
     )
     .await;
-    wait_failed(&mut daemon, &topic, 0, &[WAITS, "not saved yet", &prefix]).await;
+    wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &[BLOCKED_MESSAGE, "not saved yet", &prefix],
+    )
+    .await;
     assert_eq!(topic_id(destination, &topic).await, before);
 
     acls::create(destination, &[allow((TOPIC, &prefix, PREFIXED), ALL)]).await;
@@ -148,7 +166,7 @@ async fn a_topic_that_could_not_be_recreated_with_its_replication_factor_is_kept
         &mut daemon,
         &topic,
         0,
-        &[WAITS, "INVALID_REPLICATION_FACTOR"],
+        &[BLOCKED_MESSAGE, "INVALID_REPLICATION_FACTOR"],
     )
     .await;
     assert_eq!(topic_id(destination, &topic).await, before);

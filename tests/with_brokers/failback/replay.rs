@@ -377,7 +377,7 @@ async fn replay_keeps_the_newer_value_of_a_key_or_reports_the_concurrent_write()
     let delay = Action::DelayRequest(Duration::from_secs(4));
     let mut racing = start_replay(&file, &["--all", "--yes"]);
     let rule = Rule::on(ADD_PARTITIONS_TO_TXN, delay).once();
-    active.proxy().add_and_meet(rule).await;
+    active.proxy().add_and_wait_until_applied(rule).await;
     active
         .proxy()
         .add(Rule::on(END_TXN, Action::CutRequest).after(1));
@@ -599,7 +599,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
 
             let overtaken = start_replay(&file, &ALL);
             let rule = Rule::on(held_request, Action::CutRequest);
-            old.proxy().add_and_meet(rule).await;
+            old.proxy().add_and_wait_until_applied(rule).await;
             done(&mut daemon, &SWITCH).await;
             old.proxy().clear();
 

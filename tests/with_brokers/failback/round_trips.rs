@@ -91,7 +91,7 @@ async fn two_failover_rehearsals_delete_nothing_and_copy_only_the_new_records() 
     let mut forth = Daemon::start(&file(a, b, &topic, ""));
     wait_all(&mut forth, &topic, 2, "MIRRORING").await;
     let before = (ids(a, &topic).await, ids(b, &topic).await);
-    let way_back = file(b, a, &topic, RECREATE);
+    let reverse_config = file(b, a, &topic, RECREATE);
     for round in 0..2 {
         arrives(a, b, &[&topic]).await;
         stop(&mut forth, &topic, 2 + round).await;
@@ -99,9 +99,9 @@ async fn two_failover_rehearsals_delete_nothing_and_copy_only_the_new_records() 
         let kept = batches(a, &topic, 0).await;
         if round == 0 {
             grow(b, &topic, 3).await;
-            assert_eq!(actions(&way_back).await, ["continue"]);
+            assert_eq!(actions(&reverse_config).await, ["continue"]);
         }
-        let mut back = Daemon::start(&way_back);
+        let mut back = Daemon::start(&reverse_config);
         if round == 1 {
             // The deleted mirror has left the topic to its clients.
             back.wait_logged(&["has stopped this topic"]).await;
@@ -187,9 +187,9 @@ async fn only_records_that_were_never_copied_are_rescued_after_retention() {
         let topic = unique("late-way-back");
         let lost = failed_over(a, b, &topic, 1).await;
         trim(b, &topic, new_start).await;
-        let way_back = file(b, a, &topic, RECREATE);
-        assert_eq!(actions(&way_back).await, ["recreate"]);
-        let mut back = Daemon::start(&way_back);
+        let reverse_config = file(b, a, &topic, RECREATE);
+        assert_eq!(actions(&reverse_config).await, ["recreate"]);
+        let mut back = Daemon::start(&reverse_config);
         wait_mirrored(&mut back, &topic, 0).await;
         arrives(b, a, &[&topic]).await;
         let rescued = rescue_topics(a, &topic).await;

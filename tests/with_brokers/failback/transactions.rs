@@ -4,7 +4,7 @@
 
 use kafka_protocol::messages::ListTransactionsResponse;
 
-use super::removal::{WAITS, recreating, topic_id};
+use super::removal::{BLOCKED_MESSAGE, recreating, topic_id};
 use super::rescue::{rescue_topics, restored};
 use crate::support::daemon::Daemon;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
@@ -71,7 +71,7 @@ async fn a_repair_starts_automatically_when_an_open_transaction_ends() {
     assert!(plan.contains("recreate"), "{plan}");
 
     let mut daemon = Daemon::start(&configuration);
-    wait_failed(&mut daemon, &topic, 0, &[WAITS, OPEN]).await;
+    wait_failed(&mut daemon, &topic, 0, &[BLOCKED_MESSAGE, OPEN]).await;
 
     producer.commit().await;
     assert_eq!(repaired(&mut daemon, source, destination, &topic).await, 5);
@@ -85,7 +85,7 @@ async fn a_repair_waits_for_the_marker_of_a_transaction_without_records() {
     let transaction = EmptyTransaction::begin(destination, &topic).await;
 
     let mut daemon = Daemon::start(&recreating(source, destination, &topic));
-    wait_failed(&mut daemon, &topic, 0, &[WAITS, OPEN]).await;
+    wait_failed(&mut daemon, &topic, 0, &[BLOCKED_MESSAGE, OPEN]).await;
     assert_eq!(topic_id(destination, &topic).await, before);
 
     transaction.abort().await;
@@ -135,7 +135,7 @@ async fn the_printed_command_aborts_a_hanging_transaction() {
     ));
 
     let mut daemon = Daemon::start(&recreating(source, destination, &topic));
-    let shown = wait_failed(&mut daemon, &topic, 0, &[WAITS, "it is hanging"]).await;
+    let shown = wait_failed(&mut daemon, &topic, 0, &[BLOCKED_MESSAGE, "it is hanging"]).await;
     let (_, command) = shown.split_once("kafka-transactions.sh ").unwrap();
     let arguments: Vec<&str> = command.split(' ').collect();
     destination

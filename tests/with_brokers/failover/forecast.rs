@@ -164,7 +164,7 @@ async fn the_dry_run_reports_exactly_the_records_that_a_failover_then_loses() {
 /// For `tests/run full`: a stop waits a long time for an unresponsive source.
 mod long {
     use super::*;
-    use crate::support::status::{hold_to, partition};
+    use crate::support::status::{check_time_limit, partition};
     use crate::support::steps::{stop_and_time, wait_mirroring};
 
     #[tokio::test(flavor = "multi_thread")]
@@ -209,7 +209,7 @@ mod long {
             }
             let took = stop_and_time(&mut daemon, &topic, 20).await;
             let what = format!("stop with an estimate of {estimate} s");
-            hold_to(Duration::from_secs(estimate), &what, took);
+            check_time_limit(Duration::from_secs(estimate), &what, took);
         }
     }
 }

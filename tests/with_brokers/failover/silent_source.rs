@@ -67,7 +67,7 @@ async fn an_unreachable_source_is_detected_before_the_next_metadata_refresh() {
     arrives(source, destination, &[&topic]).await;
     for (mode, is_reachable) in [(Mode::Refuse, false), (Mode::Pass, true)] {
         source.proxy().set_mode_of_all(mode);
-        source.proxy().cut_connections(None);
+        source.proxy().close_connections(None);
         let is_shown = |status: &serde_json::Value| {
             status["mirrors"][0]["source"]["reachable"] == is_reachable
         };

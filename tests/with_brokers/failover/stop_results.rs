@@ -61,9 +61,9 @@ async fn a_stop_waits_for_a_recently_reachable_source_and_reports_the_missing_re
     // The source responds to everything except fetches, so each topic gets a backlog.
     let proxy = source.proxy();
     proxy
-        .add_and_meet(Rule::on(FETCH, Action::CutRequest))
+        .add_and_wait_until_applied(Rule::on(FETCH, Action::CutRequest))
         .await;
-    proxy.cut_connections(None);
+    proxy.close_connections(None);
     for topic in all {
         produce(source, topic, 0, &records(2, 40)).await;
     }
@@ -82,7 +82,7 @@ async fn a_stop_waits_for_a_recently_reachable_source_and_reports_the_missing_re
     // A load balancer restarts during the next stop.
     topic_command(&mut daemon, "stop", waited).await;
     proxy.set_mode_of_all(Mode::Refuse);
-    proxy.cut_connections(None);
+    proxy.close_connections(None);
     let is_long_silent = |status: &Value| {
         status["mirrors"][0]["source"]["last_contact_seconds"].as_f64() > Some(3.0)
     };

@@ -479,7 +479,7 @@ async fn temporarily_unavailable_offsets_are_not_treated_as_absent() {
     wait_offset(destination, &group, &topic, 40).await;
     // Then two rounds receive COORDINATOR_NOT_AVAILABLE instead of offsets.
     let refused = Rule::on(OFFSET_FETCH, refused_offsets(15));
-    source.proxy().add_and_meet(refused).await;
+    source.proxy().add_and_wait_until_applied(refused).await;
     commit(source, &group, &[(&topic, 0, 50)], "").await;
     let failures = ("truemirror_sync_failures_total", [("task", "groups")]);
     let before = daemon.metric_sum(failures.0, &failures.1).await;

@@ -60,8 +60,8 @@ impl Billing {
             daemon,
         };
         billing.commit(10).await;
-        billing.await_commit(10).await;
-        billing.await_named(&[]).await;
+        billing.await_synced_offset(10).await;
+        billing.await_reported(&[]).await;
         billing
     }
 
@@ -69,11 +69,11 @@ impl Billing {
         commit(self.source, &self.group, &[(&self.orders, 0, offset)], "").await;
     }
 
-    async fn await_commit(&self, offset: i64) {
+    async fn await_synced_offset(&self, offset: i64) {
         wait_offset(self.destination, &self.group, &self.orders, offset).await;
     }
 
-    async fn copied_commit(&self) -> Option<i64> {
+    async fn synced_offset(&self) -> Option<i64> {
         offset(self.destination, &self.group, &self.orders, 0).await
     }
 
@@ -103,7 +103,7 @@ impl Billing {
     }
 
     /// Waits until `status` names exactly these topics.
-    async fn await_named(&mut self, topics: &[String]) {
+    async fn await_reported(&mut self, topics: &[String]) {
         poll_until("status names the topics", async || {
             let verdict = self.verdict().await;
             let findings = verdict["findings"].as_array().ok_or("no verdict")?;
@@ -129,14 +129,14 @@ async fn offsets_and_log_start_wait_for_the_applications_output_even_in_a_failov
     let other = billing.write_held_invoices().await;
     billing.commit(20).await;
     billing.await_round("first").await;
-    assert_eq!(billing.copied_commit().await, Some(10));
+    assert_eq!(billing.synced_offset().await, Some(10));
     other.commit().await;
-    billing.await_commit(20).await;
+    billing.await_synced_offset(20).await;
 
     // An offset that moves backwards does not wait.
     let _other = billing.write_held_invoices().await;
     billing.commit(15).await;
-    billing.await_commit(15).await;
+    billing.await_synced_offset(15).await;
 
     billing.commit(30).await;
     trim(billing.source, &billing.orders, 30).await;
@@ -156,7 +156,7 @@ async fn offsets_and_log_start_wait_for_the_applications_output_even_in_a_failov
         "{said}"
     );
     assert!(!said.contains(known("may skip work")), "{said}");
-    assert_eq!(billing.copied_commit().await, Some(15));
+    assert_eq!(billing.synced_offset().await, Some(15));
     assert_eq!(billing.start_of_copy().await, 0);
 }
 
@@ -167,25 +167,25 @@ async fn a_topic_that_lags_beyond_max_wait_is_reported_until_it_catches_up() {
 
     let other = billing.write_held_invoices().await;
     billing.commit(20).await;
-    billing.await_commit(20).await;
-    billing.await_named(from_ref(&invoices)).await;
+    billing.await_synced_offset(20).await;
+    billing.await_reported(from_ref(&invoices)).await;
     restart(&mut billing.daemon).await;
-    billing.await_named(from_ref(&invoices)).await;
+    billing.await_reported(from_ref(&invoices)).await;
     other.commit().await;
-    billing.await_named(&[]).await;
+    billing.await_reported(&[]).await;
 
     let _other = billing.write_held_invoices().await;
     billing.commit(30).await;
-    billing.await_commit(30).await;
+    billing.await_synced_offset(30).await;
     restart_without_source(&mut billing.daemon).await;
     let said = text(&operate(&mut billing.daemon, &FAILOVER).await.stderr);
     let warning = format!("output is missing from topic {invoices}");
     assert!(said.contains(&warning), "{said}");
 
-    billing.await_named(from_ref(&invoices)).await;
+    billing.await_reported(from_ref(&invoices)).await;
     let recover = ["recover", "--mirror", "test", "--topics", &invoices];
     done(&mut billing.daemon, &recover).await;
-    billing.await_named(&[]).await;
+    billing.await_reported(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,7 +196,7 @@ async fn a_switch_syncs_the_final_offset_and_the_log_start_offset() {
 
     let switch = ["switch", "--mirror", "test", "--all", "--yes"];
     done(&mut billing.daemon, &switch).await;
-    assert_eq!(billing.copied_commit().await, Some(40));
+    assert_eq!(billing.synced_offset().await, Some(40));
     assert_eq!(billing.start_of_copy().await, 40);
 }
 
@@ -212,7 +212,7 @@ async fn a_busy_group_is_synced_more_often_than_the_full_offset_sync() {
         for _ in 0..2 {
             offset += 1;
             billing.commit(offset).await;
-            billing.await_commit(offset).await;
+            billing.await_synced_offset(offset).await;
         }
         let newest_round = billing.daemon.metric(name, &[("task", "groups")]).await;
         let is_same_round = newest_round.total_cmp(&last_round).is_eq();

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{ListGroupsRequest, MetadataRequest};
 use super::page::{Page, Step};
 use super::secured_pair::Site;
 use super::team::{Application, Team};
-use super::terminal::{CONFIG, HAS_TASKS, READY, Terminal};
+use super::terminal::{ACTION_NEEDED, CONFIG, READY, Terminal};
 use crate::eventually;
 use crate::security::acls::{DENY, all, create, delete, wait_rules};
 use crate::support::kafka::ConfigOf;
@@ -249,7 +249,7 @@ async fn three_teams_move_in_three_waves_and_truemirror_leaves_no_trace() {
     terminal.run(&page.step("verify")).await;
     terminal.run(&page.step("--remove")).await;
     terminal
-        .repeat(&page.step("status"), HAS_TASKS, "acls-kept")
+        .repeat(&page.step("status"), ACTION_NEEDED, "acls-kept")
         .await;
 
     migration.produce_up_to(usize::MAX);

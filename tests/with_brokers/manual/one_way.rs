@@ -2,7 +2,7 @@
 //! with a one-way mirror, and with two mirrors that have separate configuration files.
 
 use super::page::Page;
-use super::terminal::{CONFIG, HAS_TASKS, Running, Terminal};
+use super::terminal::{ACTION_NEEDED, CONFIG, Running, Terminal};
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::support::daemon::config;
 use crate::support::kafka::unique;
@@ -14,7 +14,7 @@ use crate::support::settings::{Settings, fill_in};
 use crate::support::steps::{arrives, produce, wait_config};
 
 const PAGE: &str = "docs/runbook/way-back.md";
-const WAY_BACK: &str = "west-to-east.toml";
+const REVERSE_CONFIG: &str = "west-to-east.toml";
 const RETENTION: &str = "604800000";
 
 /// The mirror `east-to-west`, which has copied 100 records.
@@ -68,7 +68,7 @@ fn with_free_listener(mut file: String) -> String {
 
 /// Fails over, and then fails back while `east` has records that were never mirrored. `policy`
 /// edits the configuration of the reverse mirror. Returns the plan for that configuration.
-async fn fail_over_and_go_back(lent: &LentPair, policy: impl FnOnce(String) -> String) -> String {
+async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) -> String) -> String {
     let (east, west) = (lent.source, lent.destination);
     let FirstDirection {
         terminal, topic, ..
@@ -83,15 +83,15 @@ async fn fail_over_and_go_back(lent: &LentPair, policy: impl FnOnce(String) -> S
     let only_on_east = Vec::from_iter(only_at(east, west, topic).await);
 
     terminal.run(&page.step("reverse")).await;
-    terminal.edit(WAY_BACK, |file| policy(with_free_listener(file)));
+    terminal.edit(REVERSE_CONFIG, |file| policy(with_free_listener(file)));
     terminal.run(&page.step("check")).await;
     let plan = terminal
         .enter("truemirror plan --config west-to-east.toml")
         .await;
 
-    let _way_back = terminal.start(&page.step("run").command, "east.log");
+    let _reverse_mirror = terminal.start(&page.step("run").command, "east.log");
     terminal
-        .repeat(&page.step("status"), HAS_TASKS, "orders.diverged.")
+        .repeat(&page.step("status"), ACTION_NEEDED, "orders.diverged.")
         .await;
     arrives(west, east, &[topic]).await;
     let rescued = rescue_topics(east, topic).await;
@@ -116,7 +116,7 @@ async fn fail_over_and_go_back(lent: &LentPair, policy: impl FnOnce(String) -> S
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failback_rescues_records_and_the_original_direction_then_resumes() {
-    Box::pin(fail_over_and_go_back(&proxied_pair().await, |file| file)).await;
+    Box::pin(fail_over_and_fail_back(&proxied_pair().await, |file| file)).await;
 }
 
 mod long {
@@ -143,7 +143,7 @@ mod long {
 
         let truncating =
             |file: String| file.set("mirror.policy.on_divergence", "truncate") + &takeover;
-        let plan = Box::pin(fail_over_and_go_back(&lent, truncating)).await;
+        let plan = Box::pin(fail_over_and_fail_back(&lent, truncating)).await;
         assert!(
             plan.contains("will remove 5 records from offset 100"),
             "{plan}"
@@ -162,9 +162,9 @@ mod long {
         page.step("failover");
 
         terminal.run(&page.step("reverse")).await;
-        terminal.edit(WAY_BACK, with_free_listener);
+        terminal.edit(REVERSE_CONFIG, with_free_listener);
         terminal.run(&page.step("check")).await;
-        let _way_back = terminal.start(&page.step("run").command, "east.log");
+        let _reverse_mirror = terminal.start(&page.step("run").command, "east.log");
 
         terminal.confirm(&switch_to_west).await;
         produce(west, topic, 0, &records(2, 10)).await;

@@ -4,7 +4,7 @@
 
 use super::page::Page;
 use super::secured_pair::{CANARY, ORDERS, SecuredPair};
-use super::terminal::{HAS_TASKS, NOT_READY, READY};
+use super::terminal::{ACTION_NEEDED, NOT_READY, READY};
 use crate::security::acls::{DENY, LITERAL, TOPIC, WRITE, all, create, rule, wait_rules};
 use crate::support::checker::read_all;
 use crate::support::groups::{commit, offset};
@@ -25,7 +25,7 @@ async fn the_pair_guide_and_runbook_work_and_show_the_real_output() {
 
     pair.east.kill_truemirror();
     pair.west.kill_truemirror();
-    Box::pin(move_the_states(pair)).await;
+    Box::pin(move_the_state_topic(pair)).await;
     Box::pin(fail_over_by_hand(pair)).await;
     Box::pin(remove_a_fence(pair)).await;
 }
@@ -136,7 +136,7 @@ async fn repair_and_switch_back(pair: &mut SecuredPair) {
     terminal.repeat(&page.step("plan"), READY, ORDERS).await;
     east.start_truemirror(terminal, &page.step("run").command);
     terminal
-        .repeat(&page.step("status"), HAS_TASKS, "are in sync")
+        .repeat(&page.step("status"), ACTION_NEEDED, "are in sync")
         .await;
     let replayed = terminal.confirm(&page.step("replay")).await;
 
@@ -181,7 +181,7 @@ async fn end_a_conflict(pair: &mut SecuredPair) {
         .await;
     terminal.confirm(&page.step("start")).await;
     terminal
-        .repeat(&page.step("status"), HAS_TASKS, "are in sync")
+        .repeat(&page.step("status"), ACTION_NEEDED, "are in sync")
         .await;
     terminal.confirm(&page.step("replay")).await;
     page.finish();
@@ -234,7 +234,7 @@ async fn recover_a_failed_partition(
     arrives(&east.kafka, &west.kafka, &[CANARY]).await;
 }
 
-async fn move_the_states(SecuredPair { west, terminal, .. }: &SecuredPair) {
+async fn move_the_state_topic(SecuredPair { west, terminal, .. }: &SecuredPair) {
     let mut page = Page::read("docs/runbook/state-topic.md");
 
     let mut rules = Vec::from_iter(all(&west.kafka).await);

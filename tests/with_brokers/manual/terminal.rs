@@ -21,7 +21,7 @@ pub(super) const CONFIG: &str = "truemirror.toml";
 /// Exit codes of `truemirror status`.
 pub(super) const READY: i32 = 0;
 pub(super) const NOT_READY: i32 = 1;
-pub(super) const HAS_TASKS: i32 = 4;
+pub(super) const ACTION_NEEDED: i32 = 4;
 
 const QUESTION: &str = "Type yes";
 

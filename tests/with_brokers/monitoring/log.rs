@@ -11,7 +11,7 @@ use crate::support::settings::Settings;
 use crate::support::steps::{produce, wait_in};
 
 /// The command and the result of each line that `grep command=` finds.
-fn story(daemon: &Daemon) -> Vec<String> {
+fn audit_trail(daemon: &Daemon) -> Vec<String> {
     let fields = Regex::new(r#"command="(\w+)" site="us".* result="([^"]+)""#).unwrap();
     let summary = |line: &String| {
         let found = fields.captures(line).expect(line);
@@ -62,7 +62,7 @@ async fn the_log_shows_commands_role_changes_and_repairs_but_no_record_contents(
     daemon.wait_logged(&["repair ends", "site=\"us\""]).await;
 
     assert_eq!(
-        story(&daemon),
+        audit_trail(&daemon),
         [
             "failover: dry run, nothing changed",
             "pause: partly refused",

@@ -15,7 +15,7 @@ use crate::support::steps::wait_mirroring;
 const BOARD: &str = include_str!("../../../deploy/grafana/truemirror.json");
 
 /// Panels that are empty while nothing is wrong, by title.
-const EMPTY_WHILE_WELL: [&str; 5] = [
+const EMPTY_WHILE_HEALTHY: [&str; 5] = [
     "Certificates expire in",
     "Failed syncs",
     "Failures",
@@ -55,7 +55,7 @@ async fn every_dashboard_query_and_alert_rule_works_against_a_running_mirror() {
     let mut all = Vec::new();
     queries(&board["panels"], &mut all);
     assert!(all.len() > 25, "{all:?}");
-    let wanted = BTreeSet::from(EMPTY_WHILE_WELL);
+    let wanted = BTreeSet::from(EMPTY_WHILE_HEALTHY);
     poll_until("the panels have data", async || {
         let empty = all
             .iter()

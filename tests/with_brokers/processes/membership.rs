@@ -666,7 +666,7 @@ mod long {
     }
 
     /// Polls these members until one has no valid lease. Returns how many had none.
-    async fn watch_rights(handles: Vec<GroupHandle>) -> usize {
+    async fn watch_leases(handles: Vec<GroupHandle>) -> usize {
         let mut without = 0;
         let end = Instant::now() + Duration::from_secs(3600);
         while Instant::now() < end {
@@ -706,8 +706,8 @@ mod long {
                 let leads = now.leads;
                 let others: Vec<_> = sidecars.values().map(|s| s.handle.clone()).collect();
                 fleet.losses();
-                let mut rights = JoinSet::new();
-                rights.spawn(watch_rights(others));
+                let mut permissions = JoinSet::new();
+                permissions.spawn(watch_leases(others));
                 if round % 2 == 0 {
                     old.kill().await;
                 } else {
@@ -740,7 +740,7 @@ mod long {
                     "the leader stays the leader"
                 );
                 assert!(
-                    rights.try_join_next().is_none(),
+                    permissions.try_join_next().is_none(),
                     "the others could always decide"
                 );
                 assert_eq!(fleet.losses(), [], "nobody lost anything");

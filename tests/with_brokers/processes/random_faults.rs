@@ -11,7 +11,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::processes::single_writer::{STATE_PARTITIONS, assert_one_story};
+use crate::processes::single_writer::{STATE_PARTITIONS, assert_single_writer};
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{
     Daemon, SHORT_SESSION, another_mirror, beside, config, member, state_topic, verified,
@@ -139,7 +139,7 @@ mod long {
                     } else {
                         destination
                     };
-                    cluster.proxy().cut_connections(None);
+                    cluster.proxy().close_connections(None);
                 }
                 8 => {
                     *weather
@@ -174,7 +174,7 @@ mod long {
         let state = state_topic(&topics_of(&names, 0));
         let held = ends(&to, &state, "read_committed").await;
         assert_eq!(held.len(), STATE_PARTITIONS as usize);
-        let writes = tokio::task::spawn_blocking(move || assert_one_story(&to, &state))
+        let writes = tokio::task::spawn_blocking(move || assert_single_writer(&to, &state))
             .await
             .unwrap();
         eprintln!("{writes} states written, each on top of the one before");

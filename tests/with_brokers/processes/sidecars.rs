@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::processes::single_writer::assert_one_story;
+use crate::processes::single_writer::assert_single_writer;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, SHORT_SESSION, config, member, state_topic};
 use crate::support::ends::wait_for_same_end;
@@ -16,7 +16,7 @@ use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Load, every_partition, records};
 use crate::support::settings::Settings;
-use crate::support::status::{count, hold_to, partitions, scaled, wait_mirrored};
+use crate::support::status::{check_time_limit, count, partitions, scaled, wait_mirrored};
 use crate::support::steps::{all_ends, all_flow, arrives, end, produce};
 
 const PARTITIONS: i32 = 12;
@@ -117,7 +117,7 @@ async fn two_processes_share_partitions_take_over_from_each_other_and_forward_co
     one.kill();
     let taken_over = all_flow(destination, &topic).await;
     let limit = SESSION + Duration::from_secs(5);
-    hold_to(
+    check_time_limit(
         limit,
         "a killed sidecar's partitions flow again",
         taken_over,
@@ -132,7 +132,7 @@ async fn two_processes_share_partitions_take_over_from_each_other_and_forward_co
     other.start_again();
     let back = all_flow(destination, &topic).await;
     let limit = Duration::from_secs(4);
-    hold_to(limit, "a restarted sidecar's partitions flow again", back);
+    check_time_limit(limit, "a restarted sidecar's partitions flow again", back);
     wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
 
     load.stop().await;
@@ -349,7 +349,7 @@ mod long {
             );
         }
         let state = state_topic(&[&topic]);
-        let writes = tokio::task::spawn_blocking(move || assert_one_story(&to, &state));
+        let writes = tokio::task::spawn_blocking(move || assert_single_writer(&to, &state));
         let writes = writes.await.unwrap();
         eprintln!("{writes} states written, each on top of the one before");
         // Each partition was at least PAUSED and MIRRORING in each round.

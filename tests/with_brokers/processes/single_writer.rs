@@ -44,7 +44,7 @@ fn state_log(bootstrap: &str, topic: &str, partition: i32) -> Vec<(Option<Bytes>
 
 /// Asserts that the state epochs of each key are consecutive, so that no process has overwritten a
 /// state that it had not seen. Returns the number of states written. Blocks the thread.
-pub(crate) fn assert_one_story(bootstrap: &str, topic: &str) -> usize {
+pub(crate) fn assert_single_writer(bootstrap: &str, topic: &str) -> usize {
     let mut writes = 0;
     for partition in 0..STATE_PARTITIONS {
         let mut epochs: BTreeMap<StateKey, i32> = BTreeMap::new();

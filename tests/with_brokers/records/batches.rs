@@ -390,7 +390,7 @@ async fn malformed_batches_fail_one_partition_briefly_and_allocate_no_large_buff
         });
         source
             .proxy()
-            .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(swap)))
+            .add_and_wait_until_applied(Rule::on(FETCH, Action::ReplaceAnswer(swap)))
             .await;
         produce(source, &bad, 0, &texts(&marker, 1)).await;
         produce(source, &good, 0, &texts(name, 1)).await;
@@ -428,7 +428,7 @@ async fn a_kill_between_append_and_acknowledgement_causes_no_duplicates() {
     let proxy = destination.proxy();
     for _ in 0..scaled(4, 20) {
         proxy
-            .add_and_meet(Rule::on(PRODUCE, Action::SwallowAnswer).once())
+            .add_and_wait_until_applied(Rule::on(PRODUCE, Action::SwallowAnswer).once())
             .await;
         // At a random moment.
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..300))).await;

@@ -177,7 +177,7 @@ async fn a_bogus_log_start_offset_in_a_fetch_response_deletes_nothing() {
     });
     let rule = Rule::on(FETCH, Action::ReplaceAnswer(wrong)).once();
     produce(lent.source, &topic, 0, &records(2, 1)).await;
-    lent.source.proxy().add_and_meet(rule).await;
+    lent.source.proxy().add_and_wait_until_applied(rule).await;
     produce(lent.source, &topic, 0, &records(3, 10)).await;
     arrives(lent.source, lent.destination, &[&topic]).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
@@ -208,7 +208,7 @@ async fn idle_fetches_carry_the_last_fetched_epoch() {
         .proxy()
         .add(Rule::on(FETCH, Action::AnswerItself(Arc::new(watch))));
     // An incremental fetch lists only changes, so force a new session with a full request.
-    lent.source.proxy().cut_connections(None);
+    lent.source.proxy().close_connections(None);
     poll_until("a request that names the partition", async || {
         let found = seen
             .lock()
@@ -272,7 +272,7 @@ async fn a_message_set_of_an_old_format_stops_its_partition() {
     });
     lent.source
         .proxy()
-        .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(old)))
+        .add_and_wait_until_applied(Rule::on(FETCH, Action::ReplaceAnswer(old)))
         .await;
     produce(lent.source, &topic, 0, &[TestRecord::new("k", "old times")]).await;
     produce(lent.source, &good, 0, &records(2, 5)).await;
@@ -424,7 +424,7 @@ async fn missing_offsets_at_the_log_end_are_filled_only_once_a_later_batch_arriv
     });
     lent.source
         .proxy()
-        .add_and_meet(Rule::on(FETCH, Action::ReplaceAnswer(cleaned)))
+        .add_and_wait_until_applied(Rule::on(FETCH, Action::ReplaceAnswer(cleaned)))
         .await;
     let ends_at = async |offset: i64| {
         poll_until("the end of the copy", async || {

@@ -59,7 +59,7 @@ async fn random_sources_are_mirrored_exactly_as_read_committed_consumers_see_the
 async fn run(seeds: &[u64]) {
     let begin = Instant::now();
     let plans: Vec<Plan> = seeds.iter().map(|seed| Plan::new(*seed)).collect();
-    let _told = Told(&plans);
+    let _told = SeedReporter(&plans);
     let (source, destination) = shared_pair().await;
     // Invert the seed, so that these random numbers differ from those of the first plan.
     let mut dice = Dice::new(!seeds[0]);
@@ -435,9 +435,9 @@ impl Plan {
 }
 
 /// Prints how to reproduce the run if the test fails.
-struct Told<'a>(&'a [Plan]);
+struct SeedReporter<'a>(&'a [Plan]);
 
-impl Drop for Told<'_> {
+impl Drop for SeedReporter<'_> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             return;

@@ -191,7 +191,7 @@ pub(crate) async fn wait_rules(cluster: &KafkaCluster, wanted: &[Rule]) {
 const VERBOSE: [(&str, &str); 1] = [("RUST_LOG", "info,truemirror::sync::acls=debug")];
 
 /// Waits until three more sync rounds have logged these words.
-async fn wait_looks(daemon: &Daemon, words: &str) {
+async fn wait_logged_rounds(daemon: &Daemon, words: &str) {
     let count = || daemon.log_lines_with(&["DEBUG", words]).len();
     let before = count();
     poll_until(words, async || {
@@ -420,7 +420,7 @@ async fn synced_acls_are_deleted_with_the_sources_but_the_destinations_own_are_k
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     delete(source, None).await;
-    wait_looks(&daemon, "ACLs stay as they are").await;
+    wait_logged_rounds(&daemon, "ACLs stay as they are").await;
     delete_when_restored(&mut daemon).await;
     eventually!(
         "the log says that the copied ACL stays",
@@ -435,7 +435,7 @@ async fn synced_acls_are_deleted_with_the_sources_but_the_destinations_own_are_k
 async fn a_missing_authorizer_is_logged_once_and_does_not_block_mirroring() {
     let (source, destination) = shared_pair().await;
     let (mut daemon, topic) = mirrored(source, destination, "\"*\"", &VERBOSE).await;
-    wait_looks(&daemon, "no authorizer").await;
+    wait_logged_rounds(&daemon, "no authorizer").await;
     let said = daemon.log_lines_with(&["INFO", "has no authorizer", "side=source"]);
     assert_eq!(said.len(), 1, "{said:#?}");
     assert_quiet(&daemon);

@@ -161,8 +161,8 @@ async fn assert_equal_decisions(kafka: &KafkaCluster, without_acl: Decision) {
             },
         };
         let is_allowed = |kind, name: &str, operation| {
-            let rights = authorizer.rights("User:mirror", kind, name);
-            rights.authorize(operation, origin) == Decision::Allowed
+            let granted = authorizer.permissions("User:mirror", kind, name);
+            granted.authorize(operation, origin) == Decision::Allowed
         };
 
         let operations = allowed(&connection, &names, TIMEOUT).await.unwrap();

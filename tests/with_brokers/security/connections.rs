@@ -26,8 +26,8 @@ use crate::support::producer::{
     CODECS, Load, Producer, ProducerOptions, every_partition, odd_records, records,
 };
 use crate::support::security::{
-    Authority, PASSWORD, TokenEndpoint, add_scram_user, secret_file, unsigned_token,
-    with_mutual_tls, with_sasl, with_tls,
+    PASSWORD, TestCa, TokenEndpoint, add_scram_user, secret_file, unsigned_token, with_mutual_tls,
+    with_sasl, with_tls,
 };
 use crate::support::segments::assert_copied_batches;
 use crate::support::settings::{Settings, fill_in};
@@ -51,7 +51,7 @@ pub(crate) async fn cluster(
 /// Two clusters whose client listeners use the same protocol, and the CA that signs their
 /// certificates. Tests that break nothing share them.
 pub(crate) struct SecurePair {
-    pub(crate) authority: Authority,
+    pub(crate) test_ca: TestCa,
     pub(crate) source: KafkaCluster,
     pub(crate) destination: KafkaCluster,
 }
@@ -73,11 +73,11 @@ pub(crate) async fn wait_for_tls(cluster: &KafkaCluster) {
 async fn pair(
     place: &'static OnceLock<SecurePair>,
     protocol: &'static str,
-    secured: fn(ClusterOptions, &Authority) -> ClusterOptions,
+    secured: fn(ClusterOptions, &TestCa) -> ClusterOptions,
 ) -> &'static SecurePair {
     started_once(place, async move || {
-        let authority = Authority::new("authority");
-        let side = |name| cluster(name, protocol, |options| secured(options, &authority));
+        let test_ca = TestCa::new("authority");
+        let side = |name| cluster(name, protocol, |options| secured(options, &test_ca));
         let (source, destination) = tokio::join!(side("secure-source"), side("secure-destination"));
         for side in [&source, &destination] {
             add_scram_user(side, "mirror", PASSWORD).await;
@@ -86,7 +86,7 @@ async fn pair(
             }
         }
         SecurePair {
-            authority,
+            test_ca,
             source,
             destination,
         }
@@ -97,9 +97,9 @@ async fn pair(
 /// Two clusters that use TLS with client certificates.
 pub(crate) async fn tls_pair() -> &'static SecurePair {
     static PAIR: OnceLock<SecurePair> = OnceLock::new();
-    pair(&PAIR, "SSL", |options, authority| {
-        let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
-        with_mutual_tls(options, &broker, authority)
+    pair(&PAIR, "SSL", |options, test_ca| {
+        let broker = test_ca.issue("broker", &["127.0.0.1", "localhost"]);
+        with_mutual_tls(options, &broker, test_ca)
     })
     .await
 }
@@ -133,13 +133,13 @@ pub(crate) fn secured(
 }
 
 /// Returns the TLS settings.
-pub(crate) fn tls(authority: &Authority) -> String {
-    format!("ca_file = {:?}\n", authority.ca_file())
+pub(crate) fn tls(test_ca: &TestCa) -> String {
+    format!("ca_file = {:?}\n", test_ca.ca_file())
 }
 
 /// Returns the settings for password authentication.
-pub(crate) fn password(mechanism: &str, authority: &Authority) -> String {
-    let file = secret_file(authority.directory(), PASSWORD);
+pub(crate) fn password(mechanism: &str, test_ca: &TestCa) -> String {
+    let file = secret_file(test_ca.directory(), PASSWORD);
     format!("sasl_mechanism = \"{mechanism}\"\nusername = \"mirror\"\npassword_file = {file:?}\n")
 }
 
@@ -189,14 +189,14 @@ fn assert_quiet(daemon: &Daemon) {
 #[tokio::test(flavor = "multi_thread")]
 async fn mirroring_works_with_mutual_tls_on_both_clusters() {
     let SecurePair {
-        authority,
+        test_ca,
         source,
         destination,
     } = tls_pair().await;
-    let us = authority.issue("truemirror", &[]);
+    let us = test_ca.issue("truemirror", &[]);
     let keys = format!(
         "protocol = \"SSL\"\n{}cert_file = {:?}\nkey_file = {:?}\n",
-        tls(authority),
+        tls(test_ca),
         us.cert_file,
         us.key_file
     );
@@ -206,16 +206,16 @@ async fn mirroring_works_with_mutual_tls_on_both_clusters() {
 #[tokio::test(flavor = "multi_thread")]
 async fn mirroring_works_with_scram_and_oauth_over_sasl_plaintext() {
     let SecurePair {
-        authority,
+        test_ca,
         source,
         destination,
     } = login_pair().await;
     for mechanism in ["SCRAM-SHA-512", "SCRAM-SHA-256"] {
-        let keys = password(mechanism, authority);
+        let keys = password(mechanism, test_ca);
         let keys = format!("protocol = \"SASL_PLAINTEXT\"\n{keys}");
         plain_topics_arrive(source, destination, &keys).await;
     }
-    let token = secret_file(authority.directory(), &unsigned_token(3_600));
+    let token = secret_file(test_ca.directory(), &unsigned_token(3_600));
     for origin in [
         format!("oauth_token_file = {token:?}"),
         format!("oauth_token_command = [\"cat\", {token:?}]"),
@@ -234,8 +234,8 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn every_sasl_mechanism_reauthenticates_before_its_session_expires() {
-        let authority = Authority::new("authority");
-        let broker = authority.issue("broker", &["127.0.0.1"]);
+        let test_ca = TestCa::new("authority");
+        let broker = test_ca.issue("broker", &["127.0.0.1"]);
         let short = |options| {
             with_sasl(with_tls(options, &broker))
                 // Half of this is left for reauthentication, even if the machine stalls for
@@ -248,7 +248,7 @@ mod long {
             add_scram_user(side, "mirror", PASSWORD).await;
         }
         let endpoint = TokenEndpoint::start(30).await;
-        let secret = secret_file(authority.directory(), PASSWORD);
+        let secret = secret_file(test_ca.directory(), PASSWORD);
         let oauth = format!(
             "sasl_mechanism = \"OAUTHBEARER\"\noauth_token_url = \"{}\"\noauth_client_id = \"mirror\"\n\
              oauth_client_secret_file = {secret:?}\n",
@@ -257,15 +257,15 @@ mod long {
         let brokers = [&source, &destination].map(|side| side.client_port(1));
         let mut running = Vec::new();
         for login in [
-            password("PLAIN", &authority),
-            password("SCRAM-SHA-256", &authority),
-            password("SCRAM-SHA-512", &authority),
+            password("PLAIN", &test_ca),
+            password("SCRAM-SHA-256", &test_ca),
+            password("SCRAM-SHA-512", &test_ca),
             oauth,
         ] {
             let topic = unique("reauth");
             source.create_topic(&topic, 4, 1, &[]).await;
             let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 4));
-            let keys = format!("protocol = \"SASL_SSL\"\n{}{login}", tls(&authority));
+            let keys = format!("protocol = \"SASL_SSL\"\n{}{login}", tls(&test_ca));
             // A heartbeat that is late by a quarter of the session closes its connection. A long
             // session keeps a busy machine from causing that.
             let patient = secured(&source, &destination, &[&topic], &keys)
@@ -300,29 +300,29 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn rotated_certificates_and_passwords_are_used_for_the_next_connection() {
-        let authority = Authority::new("authority");
-        let broker = authority.issue("broker", &["127.0.0.1"]);
+        let test_ca = TestCa::new("authority");
+        let broker = test_ca.issue("broker", &["127.0.0.1"]);
         let source = cluster("rotated-source", "SASL_SSL", |options| {
-            with_sasl(with_mutual_tls(options, &broker, &authority))
+            with_sasl(with_mutual_tls(options, &broker, &test_ca))
         })
         .await;
         let (_, destination) = shared_pair().await;
         add_scram_user(&source, "mirror", PASSWORD).await;
         let topic = unique("rotated");
         source.create_topic(&topic, 1, 1, &[]).await;
-        let first = authority.issue("first", &[]);
-        let second = authority.issue_until("second", &[], 2080);
-        let [certificate, key] = ["us.crt", "us.key"].map(|name| authority.directory().join(name));
+        let first = test_ca.issue("first", &[]);
+        let second = test_ca.issue_until("second", &[], 2080);
+        let [certificate, key] = ["us.crt", "us.key"].map(|name| test_ca.directory().join(name));
         let install = |from: &crate::support::security::Identity| {
             std::fs::copy(&from.cert_file, &certificate).unwrap();
             std::fs::copy(&from.key_file, &key).unwrap();
         };
         install(&first);
-        let secret = secret_file(authority.directory(), PASSWORD);
+        let secret = secret_file(test_ca.directory(), PASSWORD);
         let extra = format!(
             "[mirror.source.security]\nprotocol = \"SASL_SSL\"\n{}cert_file = {certificate:?}\nkey_file = {key:?}\n\
              username = \"mirror\"\npassword_file = {secret:?}\n",
-            tls(&authority)
+            tls(&test_ca)
         );
         let from = source.bootstrap();
         let to = destination.bootstrap();
@@ -378,13 +378,13 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn failed_authentication_backs_off_but_a_new_password_is_tried_immediately() {
-        let authority = Authority::new("directory");
+        let test_ca = TestCa::new("directory");
         let source = cluster("locked-source", "SASL_PLAINTEXT", with_sasl).await;
         let (_, destination) = shared_pair().await;
         add_scram_user(&source, "mirror", PASSWORD).await;
         let topic = unique("locked");
         source.create_topic(&topic, 8, 1, &[]).await;
-        let secret = secret_file(authority.directory(), "wrong");
+        let secret = secret_file(test_ca.directory(), "wrong");
         let extra = format!(
             "[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\nusername = \"mirror\"\npassword_file = {secret:?}\n"
         );
@@ -437,24 +437,24 @@ struct Wrong {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn security_errors_name_the_cluster_the_broker_the_cause_and_the_fix() {
-    let foreign = Authority::new("somebody else");
+    let foreign = TestCa::new("somebody else");
     let (plain, _) = shared_pair().await;
     let SecurePair {
-        authority,
+        test_ca,
         source: tls_only,
         ..
     } = tls_pair().await;
     let SecurePair { source: sasl, .. } = login_pair().await;
-    let us = authority.issue("truemirror", &[]);
-    let our_expired = authority.issue_until("truemirror", &[], 2020);
+    let us = test_ca.issue("truemirror", &[]);
+    let our_expired = test_ca.issue_until("truemirror", &[], 2020);
     let ssl = |rest: &str| format!("protocol = \"SSL\"\n{rest}");
     let login = |mechanism: &str, secret: &str| {
-        let file = secret_file(authority.directory(), secret);
+        let file = secret_file(test_ca.directory(), secret);
         format!(
             "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"{mechanism}\"\nusername = \"mirror\"\npassword_file = {file:?}\n"
         )
     };
-    let ca = tls(authority);
+    let ca = tls(test_ca);
     let shows = |identity: &crate::support::security::Identity| {
         format!(
             "{ca}cert_file = {:?}\nkey_file = {:?}\n",
@@ -614,12 +614,12 @@ async fn command(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() {
-    let authority = Authority::new("authority");
+    let test_ca = TestCa::new("authority");
     let (source, destination) = shared_pair().await;
     let topic = unique("guarded");
     source.create_topic(&topic, 8, 1, &[]).await;
-    let server = authority.issue("sidecar", &["127.0.0.1"]);
-    let users = authority.directory().join("users.toml");
+    let server = test_ca.issue("sidecar", &["127.0.0.1"]);
+    let users = test_ca.directory().join("users.toml");
     let mut entries = String::new();
     for (user, role) in [
         ("sidecar", "peer"),
@@ -629,11 +629,11 @@ async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() 
         entries += &user_entry(user, role).await;
     }
     std::fs::write(&users, entries).unwrap();
-    let secret = secret_file(authority.directory(), PASSWORD);
+    let secret = secret_file(test_ca.directory(), PASSWORD);
     let client = |user: &str| {
         format!(
             "protocol = \"SASL_SSL\"\n{}username = \"{user}\"\npassword_file = {secret:?}\n",
-            tls(&authority)
+            tls(&test_ca)
         )
     };
     let from = source.bootstrap();
@@ -655,15 +655,15 @@ async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() 
     wait_shared(&mut [&mut one, &mut other], 8).await;
 
     let file = |user: &str| {
-        let path = authority.directory().join(format!("{user}.toml"));
+        let path = test_ca.directory().join(format!("{user}.toml"));
         std::fs::write(&path, client(user)).unwrap();
         path
     };
     let alice = file("alice");
-    let olga = authority.directory().join("olga.properties");
+    let olga = test_ca.directory().join("olga.properties");
     let properties = format!(
         "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=olga\nsasl.password={PASSWORD}\n",
-        authority.ca_file().display()
+        test_ca.ca_file().display()
     );
     std::fs::write(&olga, properties).unwrap();
     let describe = ["describe", "--mirror", "test"];
@@ -694,8 +694,8 @@ async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() 
     assert_eq!(bare.status.code(), Some(1));
     let words = text(&bare.stderr);
     assert!(words.contains("TLS") || words.contains("SSL"), "{words}");
-    let wrong = authority.directory().join("wrong.toml");
-    let guess = secret_file(authority.directory(), "guess");
+    let wrong = test_ca.directory().join("wrong.toml");
+    let guess = secret_file(test_ca.directory(), "guess");
     std::fs::write(
         &wrong,
         client("alice").set("password_file", guess.to_str().unwrap()),
@@ -721,15 +721,15 @@ async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_output_contains_a_password_a_token_or_a_key_password() {
     let SecurePair {
-        authority, source, ..
+        test_ca, source, ..
     } = tls_pair().await;
     let SecurePair { destination, .. } = login_pair().await;
     let topic = unique("unsaid");
     source.create_topic(&topic, 2, 1, &[]).await;
-    let us = authority.issue_for_encrypted_key("truemirror");
-    let directory = authority.directory();
+    let us = test_ca.issue_for_encrypted_key("truemirror");
+    let directory = test_ca.directory();
     let secret = secret_file(directory, PASSWORD);
-    let login = password("SCRAM-SHA-512", authority);
+    let login = password("SCRAM-SHA-512", test_ca);
     let users = directory.join("unsaid-users.toml");
     let entries = user_entry("alice", "operator").await + &user_entry("sidecar", "peer").await;
     std::fs::write(&users, entries).unwrap();
@@ -741,7 +741,7 @@ async fn no_output_contains_a_password_a_token_or_a_key_password() {
     let extra = format!(
         "[mirror.source.security]\nprotocol = \"SSL\"\n{}cert_file = {:?}\nkey_file = {:?}\n\
          key_password_env = \"KEY_PASSWORD\"\n",
-        tls(authority),
+        tls(test_ca),
         us.cert_file,
         us.key_file
     );
@@ -862,7 +862,7 @@ async fn allow(cluster: &KafkaCluster, topic: &str, operations: &[i8]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_permission_blocks_only_its_operation_until_it_is_granted() {
-    let authority = Authority::new("directory");
+    let test_ca = TestCa::new("directory");
     let source = cluster("acl-source", "SASL_PLAINTEXT", |options| {
         with_sasl(options).with(
             "authorizer.class.name",
@@ -881,7 +881,7 @@ async fn a_missing_permission_blocks_only_its_operation_until_it_is_granted() {
     allow(&source, &all, &[READ, DESCRIBE, DESCRIBE_CONFIGS]).await;
     allow(&source, &unread, &[DESCRIBE, DESCRIBE_CONFIGS]).await;
     allow(&source, &unknown, &[READ, DESCRIBE]).await;
-    let keys = password("SCRAM-SHA-512", &authority);
+    let keys = password("SCRAM-SHA-512", &test_ca);
     let security = format!("[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\n{keys}");
     let extra = format!("[mirror.quotas]\nsync = true\n\n{security}");
     let topics = [&*all, &*unread, &*unknown];

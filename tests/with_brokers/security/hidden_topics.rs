@@ -50,14 +50,14 @@ async fn topics_hidden_by_acls_block_a_switch_and_partly_hidden_patterns_are_rep
     let (source, destination) = (lent.destination, lent.source);
     let [seen, named, stem] = ["seen", "named", "pattern"].map(unique);
     source.create_topic(&seen, 1, 1, &[]).await;
-    let rights = [
+    let permissions = [
         (CLUSTER, "kafka-cluster", LITERAL),
         (GROUP, "*", LITERAL),
         (TRANSACTIONAL_ID, "*", LITERAL),
         (TOPIC, "__", PREFIXED),
         (TOPIC, &seen, LITERAL),
     ];
-    create(source, &rights.map(|right| for_mirror(right, ALLOW))).await;
+    create(source, &permissions.map(|right| for_mirror(right, ALLOW))).await;
 
     let directory = tempfile::tempdir().unwrap();
     let login = format!(
@@ -87,8 +87,8 @@ async fn topics_hidden_by_acls_block_a_switch_and_partly_hidden_patterns_are_rep
         "{printed}"
     );
 
-    let rights = [(TOPIC, named.as_str(), LITERAL), (TOPIC, &stem, PREFIXED)];
-    create(source, &rights.map(|right| for_mirror(right, ALLOW))).await;
+    let permissions = [(TOPIC, named.as_str(), LITERAL), (TOPIC, &stem, PREFIXED)];
+    create(source, &permissions.map(|right| for_mirror(right, ALLOW))).await;
     wait_findings(&mut daemon, &[about("topic-absent", &named)]).await;
 
     // The mirrored topic must not be mistaken for a deleted one, and a deny ACL within the pattern

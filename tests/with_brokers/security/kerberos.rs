@@ -203,7 +203,7 @@ mod long {
             beside_properties: "",
         };
         try_key_types(client).await;
-        try_places_of_the_kdc(client, port).await;
+        try_kdc_locations(client, port).await;
         try_other_realms(client).await;
         try_an_outdated_replica(client, port).await;
         process::kill_and_reap(&mut kdc);
@@ -224,7 +224,7 @@ mod long {
         assert_eq!(count_logged(client.directory, &["PREAUTH_FAILED"]), 0);
     }
 
-    async fn try_places_of_the_kdc(client: Client<'_>, port: u16) {
+    async fn try_kdc_locations(client: Client<'_>, port: u16) {
         let included = client.directory.join("conf.d");
         std::fs::create_dir(&included).unwrap();
         std::fs::write(included.join("test"), client.krb5_conf).unwrap();

@@ -22,7 +22,7 @@ use crate::support::operate::{check, done, offline};
 use crate::support::poll_until;
 use crate::support::producer::records;
 use crate::support::security::{
-    Authority, PASSWORD, add_scram_user, secret_file, with_sasl, with_tls,
+    PASSWORD, TestCa, add_scram_user, secret_file, with_sasl, with_tls,
 };
 use crate::support::settings::Settings;
 use crate::support::shell::{admin_file, paste_as_super_user};
@@ -34,7 +34,7 @@ const USERS: usize = 5;
 const GROUPS: usize = 5;
 
 /// The source's data other than records, which the destination must get too.
-struct Around {
+struct SourceMetadata {
     /// Part of every name.
     id: String,
     /// The ACLs that this test has created on the source.
@@ -42,7 +42,7 @@ struct Around {
     round: i64,
 }
 
-impl Around {
+impl SourceMetadata {
     fn new() -> Self {
         Self {
             id: unique("jobs"),
@@ -119,7 +119,7 @@ impl Around {
 }
 
 /// Waits until `check` finds nothing, and prints no script.
-async fn wait_until_content(file: &Path) {
+async fn wait_until_check_passes(file: &Path) {
     poll_until("check is content", async || {
         let (code, printed) = check(file, &["--json"]).await;
         let report: Value = serde_json::from_str(&printed).unwrap();
@@ -213,10 +213,10 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn all_sync_jobs_work_with_the_printed_grants_through_kills_and_freezes() {
         let _turn = quotas::TURN.lock().await;
-        let authority = Authority::new("jobs");
+        let test_ca = TestCa::new("jobs");
         let side = async |name: &str| {
             let cluster = connections::cluster(name, "SASL_SSL", |options| {
-                let broker = authority.issue("broker", &["127.0.0.1", "localhost"]);
+                let broker = test_ca.issue("broker", &["127.0.0.1", "localhost"]);
                 with_sasl(with_tls(options, &broker)).with(
                     "authorizer.class.name",
                     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -227,7 +227,7 @@ mod long {
             cluster
         };
         let (source, destination) = tokio::join!(side("jobs-source"), side("jobs-destination"));
-        let mut around = Around::new();
+        let mut around = SourceMetadata::new();
         let topics = around.topics();
         for topic in &topics {
             source.create_topic(topic, 1, 1, &[]).await;
@@ -235,8 +235,7 @@ mod long {
         }
         around.change(&source).await;
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
-        let keys =
-            connections::tls(&authority) + &connections::password("SCRAM-SHA-512", &authority);
+        let keys = connections::tls(&test_ca) + &connections::password("SCRAM-SHA-512", &test_ca);
         let keys = format!("protocol = \"SASL_SSL\"\n{keys}");
         let text = connections::secured(&source, &destination, &names, &keys);
         let id = &around.id;
@@ -257,7 +256,7 @@ mod long {
         let (code, script) = check(&one.config_file(), &["--grants"]).await;
         assert_eq!(code, Some(0), "{script}");
         paste_as_super_user(&script, &[&source, &destination]).await;
-        wait_until_content(&one.config_file()).await;
+        wait_until_check_passes(&one.config_file()).await;
         arrives(&source, &destination, &names).await;
         around.is_there(&destination).await;
 

@@ -56,7 +56,7 @@ fn pkcs12(identity: &Identity) -> Vec<u8> {
 async fn tls_works_with_keystores_and_with_pem_inside_a_properties_file() {
     let pair = tls_pair().await;
     let dir = tempfile::tempdir().unwrap();
-    let us = pair.authority.issue("truemirror", &[]);
+    let us = pair.test_ca.issue("truemirror", &[]);
     let truststore = dir.path().join("trust.jks");
     let keystore = dir.path().join("key.p12");
     std::fs::write(&keystore, pkcs12(&us)).unwrap();
@@ -69,7 +69,7 @@ async fn tls_works_with_keystores_and_with_pem_inside_a_properties_file() {
         "-storepass",
         PASSWORD,
     ]);
-    keytool.arg("-file").arg(pair.authority.ca_file());
+    keytool.arg("-file").arg(pair.test_ca.ca_file());
     keytool.arg("-keystore").arg(&truststore);
     let output = timeout(HANG, keytool.output()).await.unwrap().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -84,7 +84,7 @@ async fn tls_works_with_keystores_and_with_pem_inside_a_properties_file() {
     };
     let text = format!(
         "security.protocol=SSL\nssl.enabled.protocols=TLSv1.3\nssl.truststore.certificates={}\nssl.keystore.certificate.chain={}\nssl.keystore.key={}\n",
-        pem(&pair.authority.ca_file()),
+        pem(&pair.test_ca.ca_file()),
         pem(&us.cert_file),
         pem(&us.key_file)
     );

@@ -57,7 +57,7 @@ fn configured(
 }
 
 /// A producer that authenticates as `mirror`.
-pub(super) async fn stranger(cluster: &KafkaCluster) -> Producer {
+pub(super) async fn ordinary_producer(cluster: &KafkaCluster) -> Producer {
     let login = [
         ("security.protocol", "SASL_PLAINTEXT"),
         ("sasl.mechanism", "PLAIN"),
@@ -80,7 +80,7 @@ pub(super) async fn assert_refused(producer: &Producer, topic: &str) {
 }
 
 /// Waits until the last error of the mirror's `read_only` job contains this text.
-async fn wait_hindered(daemon: &mut Daemon, words: &str) {
+async fn wait_blocked(daemon: &mut Daemon, words: &str) {
     daemon
         .wait_until(words, |status| {
             let jobs = status["mirrors"][0]["jobs"].as_array().unwrap();
@@ -128,7 +128,7 @@ async fn other_producers_are_denied_until_the_topic_is_stopped() {
         shown.contains(&format!("{topic}: read-only while mirrored")),
         "{shown}"
     );
-    let writer = stranger(destination).await;
+    let writer = ordinary_producer(destination).await;
     assert_refused(&writer, &topic).await;
     produce(source, &topic, 0, &records(2, 100)).await;
     arrives(source, destination, &[&topic]).await;
@@ -161,7 +161,7 @@ async fn other_producers_are_denied_until_the_topic_is_stopped() {
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     let after = [own, copied].into();
     assert_eq!(all(destination).await, after);
-    stranger(destination)
+    ordinary_producer(destination)
         .await
         .produce(&topic, 0, &records(8, 1))
         .await;
@@ -211,7 +211,7 @@ async fn no_deny_acl_is_kept_if_it_would_deny_truemirror_itself() {
             .set("destination.security.password_file", file.to_str().unwrap())
     });
     daemon.start_again();
-    wait_hindered(&mut daemon, "is not a superuser").await;
+    wait_blocked(&mut daemon, "is not a superuser").await;
     wait_rules(destination, &everything).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     arrives(source, destination, &[&topic]).await;
@@ -414,7 +414,7 @@ async fn read_only_without_an_authorizer_is_reported_and_mirroring_continues() {
     let text = configured(source, destination, &[&topic], "acl", "");
     let mut daemon = Daemon::start(&text);
     arrives(source, destination, &[&topic]).await;
-    wait_hindered(&mut daemon, "has no authorizer").await;
+    wait_blocked(&mut daemon, "has no authorizer").await;
     let failures = "truemirror_sync_failures_total";
     eventually!(
         "several looks",

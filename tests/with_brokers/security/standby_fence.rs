@@ -8,7 +8,7 @@ use crate::manual::page::Page;
 use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule,
 };
-use crate::security::read_only::{allow, assert_refused, deny, stranger};
+use crate::security::read_only::{allow, assert_refused, deny, ordinary_producer};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::done;
@@ -26,8 +26,8 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
     // This permission distinguishes truemirror, which is the user ANONYMOUS, from the topic's
     // producers.
     let cluster = (CLUSTER, "kafka-cluster", LITERAL);
-    let own_right = rule(cluster, "ANONYMOUS", "*", ALL, ALLOW);
-    create(standby, &[allow(topic), own_right]).await;
+    let own_permission = rule(cluster, "ANONYMOUS", "*", ALL, ALLOW);
+    create(standby, &[allow(topic), own_permission]).await;
 
     let policy = "[mirror.policy]\nfence_standby = true\non_divergence = \"recreate\"";
     let file = config(
@@ -40,7 +40,7 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
 
     arrives(active, standby, &[topic]).await;
     daemon.wait_logged(&["standby fenced"]).await;
-    assert_refused(&stranger(standby).await, topic).await;
+    assert_refused(&ordinary_producer(standby).await, topic).await;
     daemon
 }
 
@@ -64,7 +64,7 @@ async fn the_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_sourc
         &["failover", "--mirror", "test", "--all", "--yes", "--wait"],
     )
     .await;
-    stranger(standby)
+    ordinary_producer(standby)
         .await
         .produce(&topic, 0, &records(2, 1))
         .await;
@@ -85,7 +85,7 @@ async fn a_manual_failover_by_the_runbook_lifts_the_fence_and_stops_mirroring() 
     let page = Page::read("docs/runbook/no-truemirror.md");
     let script = page.script_for(&standby.direct_bootstrap());
     paste(&fill_in(&script, "orders", &topic), standby, &[]).await;
-    stranger(standby)
+    ordinary_producer(standby)
         .await
         .produce(&topic, 0, &records(2, 3))
         .await;
@@ -94,7 +94,7 @@ async fn a_manual_failover_by_the_runbook_lifts_the_fence_and_stops_mirroring() 
     daemon.start_again();
     wait_status(&mut daemon, "made writable manually").await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
-    stranger(standby)
+    ordinary_producer(standby)
         .await
         .produce(&topic, 0, &records(4, 1))
         .await;

@@ -9,7 +9,7 @@ use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, TOPIC, WRITE, all, create, delete, guarded_pair,
     read, rule, wait_rules,
 };
-use crate::security::read_only::{allow, assert_refused, deny, stranger};
+use crate::security::read_only::{allow, assert_refused, deny, ordinary_producer};
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::{check, done, operate, refused, text};
@@ -34,9 +34,9 @@ const SWITCH: [&str; 7] = [
 async fn add_copier(home: &KafkaCluster, topic: &str) {
     add_scram_user(home, "copier", PASSWORD).await;
     let resources = [(TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster")];
-    let rights =
+    let permissions =
         resources.map(|(kind, name)| rule((kind, name, LITERAL), "copier", "*", ALL, ALLOW));
-    create(home, &[&rights[..], &[allow(topic)]].concat()).await;
+    create(home, &[&permissions[..], &[allow(topic)]].concat()).await;
 }
 
 fn copier_login(table: &str, directory: &Path) -> String {
@@ -59,7 +59,7 @@ async fn a_producer_is_denied_from_the_switch_until_the_switch_back() {
     let login = |table| copier_login(table, directory.path());
     let secured = home.bootstrap();
     let plain = standby.direct_bootstrap();
-    let writer = stranger(home).await;
+    let writer = ordinary_producer(home).await;
     writer.produce(&topic, 0, &records(1, 10)).await;
     let mut forth = Daemon::start(&config(
         &secured,
@@ -88,13 +88,13 @@ async fn a_producer_is_denied_from_the_switch_until_the_switch_back() {
     }
 
     produce(standby, &topic, 0, &records(2, 10)).await;
-    let way_back = config(&plain, &secured, &[&topic], &login("destination"));
+    let reverse_config = config(&plain, &secured, &[&topic], &login("destination"));
     let path = directory.path().join("back.toml");
-    std::fs::write(&path, &way_back).unwrap();
+    std::fs::write(&path, &reverse_config).unwrap();
     let (code, printed) = check(&path, &["--json"]).await;
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("run takes over the fence"), "{printed}");
-    let mut back = Daemon::start(&way_back);
+    let mut back = Daemon::start(&reverse_config);
     arrives(standby, home, &[&topic]).await;
     wait_mirrored(&mut back, &topic, 0).await;
     assert_refused(&writer, &topic).await;
@@ -117,7 +117,7 @@ async fn a_producer_is_denied_from_the_switch_until_the_switch_back() {
     create(standby, &[read(&topic, "u")]).await;
     done(&mut back, &SWITCH).await;
     assert_eq!(all(home).await, granted);
-    stranger(home)
+    ordinary_producer(home)
         .await
         .produce(&topic, 0, &records(3, 1))
         .await;
@@ -135,7 +135,7 @@ async fn switch_as_super_user(
 ) -> (Daemon, Daemon) {
     home.create_topic(topic, 1, 1, &[]).await;
     create(home, &[allow(topic)]).await;
-    let writer = stranger(home).await;
+    let writer = ordinary_producer(home).await;
     writer.produce(topic, 0, &records(1, 10)).await;
     let at_home = home.direct_bootstrap();
     let at_standby = standby.direct_bootstrap();
@@ -161,7 +161,7 @@ async fn a_reverse_mirror_that_runs_as_a_superuser_keeps_the_write_fence() {
     let (_forth, mut back) = switch_as_super_user(home, standby, &topic).await;
 
     done(&mut back, &SWITCH[..6]).await;
-    stranger(home)
+    ordinary_producer(home)
         .await
         .produce(&topic, 0, &records(3, 1))
         .await;

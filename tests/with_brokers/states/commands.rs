@@ -280,10 +280,10 @@ async fn deleting_a_mirror_requires_stopped_topics_and_removes_its_state() {
             *known = found.max(*known);
         }
         // Only the record that marks the topic as stopped remains.
-        let is_right = |(key, (_, removed)): (&String, &(i64, bool))| {
+        let is_correct = |(key, (_, removed)): (&String, &(i64, bool))| {
             *removed != key.starts_with(STOPPED_TOPIC)
         };
-        if last.len() > 1 && last.iter().all(is_right) {
+        if last.len() > 1 && last.iter().all(is_correct) {
             Ok(())
         } else {
             Err(format!("{last:#?}"))

@@ -58,7 +58,7 @@ const DESCRIBE_CONFIGS: i16 = 32;
 
 /// Returns after the mirror has refreshed the topics of both clusters again, which it proves by
 /// mirroring a new topic. The mirror's pattern must match names with this prefix.
-async fn looked_again(
+async fn wait_for_topic_refresh(
     source: &KafkaCluster,
     destination: &KafkaCluster,
     daemon: &mut Daemon,
@@ -410,7 +410,7 @@ async fn all_topics_stay_failed_if_the_source_has_lost_them_at_once() {
         if round > 0 {
             restart(&mut daemon).await;
         }
-        looked_again(source, destination, &mut daemon, &prefix).await;
+        wait_for_topic_refresh(source, destination, &mut daemon, &prefix).await;
         poll_until("both are FAILED and not retried", async || {
             let shown = described(&mut daemon).await;
             let failed = |topic: &str| {
@@ -434,12 +434,12 @@ async fn all_topics_stay_failed_if_the_source_has_lost_them_at_once() {
     }
     for topic in [&deleted, &anew] {
         wait_in(&mut daemon, topic, 0, "STOPPED").await;
-        wait_given_back(destination, topic).await;
+        wait_configs_restored(destination, topic).await;
     }
     // The daemon does not recreate a stopped topic that its owner deletes.
     destination.delete_topic(&anew).await;
     restart(&mut daemon).await;
-    looked_again(source, destination, &mut daemon, &prefix).await;
+    wait_for_topic_refresh(source, destination, &mut daemon, &prefix).await;
     let there = destination.partitions(&anew).await;
     assert!(there.is_err(), "{there:?}");
 }
@@ -480,7 +480,7 @@ async fn a_destination_topic_deleted_or_replaced_by_an_operator_is_left_alone() 
     untouched().await;
     // A restarted process, which knows only the stored state, does not start from scratch either.
     restart(&mut daemon).await;
-    looked_again(source, destination, &mut daemon, &prefix).await;
+    wait_for_topic_refresh(source, destination, &mut daemon, &prefix).await;
     for topic in [&gone, &theirs] {
         for index in 0..2 {
             wait_failed(&mut daemon, topic, index, &["destination"]).await;
@@ -502,7 +502,7 @@ async fn a_destination_topic_deleted_or_replaced_by_an_operator_is_left_alone() 
 }
 
 /// Waits until the topic has its original retention instead of the override for mirroring.
-async fn wait_given_back(cluster: &KafkaCluster, topic: &str) {
+async fn wait_configs_restored(cluster: &KafkaCluster, topic: &str) {
     poll_until("its configs are its own", async || {
         let of = ConfigOf::Topic(topic.to_owned());
         let found = cluster.describe_config(&of).await;
@@ -528,7 +528,7 @@ async fn a_different_cluster_at_the_sources_address_halts_the_mirror() {
     wait_mirrored(&mut daemon, &topic, 0).await;
     let lead_to = |port| {
         source.proxy().set_upstream(1, port);
-        source.proxy().cut_connections(None);
+        source.proxy().close_connections(None);
     };
     let ours = source.cluster_id();
     let theirs = other.cluster_id();
@@ -663,7 +663,7 @@ async fn a_stopped_topic_is_not_rediscovered_by_its_pattern() {
         if round > 0 {
             restart(&mut daemon).await;
         }
-        looked_again(source, destination, &mut daemon, &prefix).await;
+        wait_for_topic_refresh(source, destination, &mut daemon, &prefix).await;
         wait_in(&mut daemon, &topic, 0, "STOPPED").await;
         assert_eq!(end_of(destination, &topic).await, stopped_at + 5);
     }
@@ -720,7 +720,7 @@ async fn retry_attempts_are_counted_across_restarts_until_they_are_exhausted() {
             answer.records = Some(records.into());
         });
         let rule = Rule::on(FETCH, Action::ReplaceAnswer(flip));
-        source.proxy().add_and_meet(rule).await;
+        source.proxy().add_and_wait_until_applied(rule).await;
         produce(source, &topic, 0, &[TestRecord::new("k", text)]).await;
     };
     damage("spoilt for now").await;
@@ -757,7 +757,7 @@ async fn retry_attempts_are_counted_across_restarts_until_they_are_exhausted() {
         if round > 0 {
             restart(&mut daemon).await;
         }
-        looked_again(source, destination, &mut daemon, &prefix).await;
+        wait_for_topic_refresh(source, destination, &mut daemon, &prefix).await;
         wait_attempt(&mut daemon, &topic, used_up, |_, _| true).await;
         assert_eq!(end_of(destination, &topic).await, 11);
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::commands::init::begin;
-use crate::support::status::hold_to;
+use crate::support::status::check_time_limit;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn init_check_and_run_produce_a_complete_copy_within_a_minute() {
-    hold_to(Duration::from_secs(60), "init, check, run", begin().await);
+    check_time_limit(Duration::from_secs(60), "init, check, run", begin().await);
 }

@@ -13,7 +13,7 @@ use crate::support::poll_until;
 use crate::support::process::cpu_time;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::settings::Settings;
-use crate::support::status::{hold_to, partitions, scaled, wait_rounds};
+use crate::support::status::{check_time_limit, partitions, scaled, wait_rounds};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_after_that() {
@@ -65,7 +65,7 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
         );
     }
     let what = format!("the longest round of {groups} groups with {PARTITIONS} offsets each");
-    hold_to(
+    check_time_limit(
         Duration::from_secs(10),
         &what,
         Duration::from_secs_f64(longest),
@@ -86,5 +86,5 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
     wait_rounds(&mut daemon, "groups", 3).await;
     let each = (cpu_time(pid).unwrap() - before) / 3;
     let what = format!("processor time of a round of {count} partitions and {groups} groups");
-    hold_to(Duration::from_secs(2), &what, each);
+    check_time_limit(Duration::from_secs(2), &what, each);
 }

@@ -14,9 +14,9 @@ use crate::support::operate::{described, done};
 use crate::support::pairs::three_destinations;
 use crate::support::poll_until;
 use crate::support::producer::{Load, every_partition, records};
-use crate::support::status::{count, hold_to, partitions, scaled};
+use crate::support::status::{check_time_limit, count, partitions, scaled};
 use crate::support::steps::{all_flow, arrives, end_of, produce, restart, wait_mirroring};
-use crate::support::stillness::Stillness;
+use crate::support::stillness::StallWatch;
 
 const PARTITIONS: i32 = 12;
 /// The default of `group.session_timeout`, and the time in which late requests of a lost host may
@@ -71,14 +71,14 @@ fn worst(still: &BTreeMap<i32, Duration>, of: &[i32]) -> Duration {
 
 /// Asserts that the longest stall of a mirrored partition is at most `limit` plus the stalls of the
 /// source and of an unmirrored topic on the destination.
-async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
+async fn assert_stall_within(when: &str, seen: [StallWatch; 3], limit: Duration) {
     let [mirrored, plain, source] = seen;
     let mirrored = mirrored.longest().await;
     let longest = |still: &BTreeMap<i32, Duration>| *still.values().max().unwrap();
     let kafka = longest(&plain.longest().await);
     let source = longest(&source.longest().await);
     let longest = longest(&mirrored);
-    hold_to(limit + kafka + source, &format!("still {when}"), longest);
+    check_time_limit(limit + kafka + source, &format!("still {when}"), longest);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,7 +110,7 @@ async fn rolling_restarts_and_the_loss_of_a_process_or_host_stall_mirroring_only
             (&destination, &plain),
             (&source, &topic),
         ]
-        .map(|(cluster, topic)| Stillness::watch(&cluster.bootstrap(), topic, PARTITIONS))
+        .map(|(cluster, topic)| StallWatch::watch(&cluster.bootstrap(), topic, PARTITIONS))
     };
     let names = [topic.as_str(), single.as_str()];
     let [mut one, mut two, mut three] =
@@ -151,7 +151,7 @@ async fn rolling_restarts_and_the_loss_of_a_process_or_host_stall_mirroring_only
             now == (before, before)
         );
     }
-    assert_flowed("in a rolling restart", seen, Duration::from_secs(3)).await;
+    assert_stall_within("in a rolling restart", seen, Duration::from_secs(3)).await;
 
     // A sidecar is away while its broker lives.
     two.kill();
@@ -169,7 +169,7 @@ async fn rolling_restarts_and_the_loss_of_a_process_or_host_stall_mirroring_only
             .ok_or_else(|| format!("{shown:#?}"))
     })
     .await;
-    assert_flowed("while a sidecar is away", seen, Duration::from_secs(1)).await;
+    assert_stall_within("while a sidecar is away", seen, Duration::from_secs(1)).await;
     done(
         &mut three,
         &["pause", "--mirror", "test", "--topics", &topic],
@@ -220,9 +220,9 @@ async fn rolling_restarts_and_the_loss_of_a_process_or_host_stall_mirroring_only
          Kafka's own {kafka_others:?}"
     );
     let limit = SESSION_AND_DRAIN + kafka_lost;
-    hold_to(limit, "partitions of the lost host stood still", of_lost);
+    check_time_limit(limit, "partitions of the lost host stood still", of_lost);
     let limit = Duration::from_secs(3) + kafka_others;
-    hold_to(limit, "all others stood still", of_others);
+    check_time_limit(limit, "all others stood still", of_others);
     plain_load.stop().await;
     destination.start_again(3);
     destination.wait_ready().await;

@@ -15,9 +15,9 @@ use crate::support::pairs::{three_destinations, three_sources};
 use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Load, every_partition};
-use crate::support::status::{count, hold_to, partition, scaled};
+use crate::support::status::{check_time_limit, count, partition, scaled};
 use crate::support::steps::start;
-use crate::support::stillness::Stillness;
+use crate::support::stillness::StallWatch;
 
 const PARTITIONS: i32 = 6;
 
@@ -93,7 +93,7 @@ async fn freeze(
             },
         )
         .await;
-        hold_to(
+        check_time_limit(
             Duration::from_secs(6),
             "all others went on",
             since.elapsed(),
@@ -138,12 +138,12 @@ async fn a_frozen_destination_broker_starves_no_other() {
     let topic: &'static str = Box::leak(unique("frozen").into_boxed_str());
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
     freeze(source, destination, destination, topic).await;
-    a_second_signal_ends_it_at_once(source, destination, topic).await;
+    assert_second_signal_exits_immediately(source, destination, topic).await;
 }
 
 /// While appends to a frozen broker are pending, the first SIGTERM waits for them, and the second
 /// does not.
-async fn a_second_signal_ends_it_at_once(
+async fn assert_second_signal_exits_immediately(
     source: &KafkaCluster,
     destination: &KafkaCluster,
     topic: &'static str,
@@ -176,7 +176,7 @@ async fn a_second_signal_ends_it_at_once(
     let status = daemon.terminate().await;
     destination.resume(frozen);
     // Without the second signal, the process would wait for more than eight seconds.
-    hold_to(
+    check_time_limit(
         Duration::from_secs(1),
         "ended by the second signal",
         asked.elapsed(),
@@ -255,7 +255,7 @@ async fn the_backlog_of_one_mirror_does_not_stall_another() {
         (&destination, &plain),
         (&source, &flowing),
     ]
-    .map(|(cluster, topic)| Stillness::watch(&cluster.bootstrap(), topic, PARTITIONS));
+    .map(|(cluster, topic)| StallWatch::watch(&cluster.bootstrap(), topic, PARTITIONS));
     let two = one + &another_mirror("second", &source.bootstrap(), &[&backlog]);
     std::fs::write(daemon.config_file(), two).unwrap();
     signal(daemon.pid().unwrap(), "HUP");
@@ -271,7 +271,7 @@ async fn the_backlog_of_one_mirror_does_not_stall_another() {
         "{} MB caught up with in {took:.1?}; the other mirror's partitions were still for {mirrored:?}, Kafka's own for {kafka:?}",
         backlog_megabytes()
     );
-    hold_to(
+    check_time_limit(
         Duration::from_secs(2) + kafka,
         "the other mirror stood still",
         mirrored,

@@ -14,7 +14,7 @@ use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::pairs::{three_destinations, three_sources};
 use crate::support::poll_until;
 use crate::support::producer::{Load, LoadCounts, every_partition};
-use crate::support::status::{hold_to, scaled, seed};
+use crate::support::status::{check_time_limit, scaled, seed};
 use crate::support::steps::start;
 
 /// Records flow again within this time of a restart or of an election.
@@ -89,7 +89,7 @@ async fn mirroring_resumes_quickly_after_random_kills_under_load() {
         daemon.start_again();
         slowest = slowest.max(flows_again(destination, topic, from, Instant::now()).await);
     }
-    hold_to(QUICK, "slowest restart until records flow", slowest);
+    check_time_limit(QUICK, "slowest restart until records flow", slowest);
     finish(source, destination, topic, load).await;
 }
 
@@ -133,7 +133,7 @@ async fn kill_leaders(
         let what = format!(
             "round {round}: leader {leader} of partition {partition} killed, from the election until records flow"
         );
-        hold_to(QUICK, &what, took);
+        check_time_limit(QUICK, &what, took);
         victim.start_again(leader);
         victim.wait_in_sync(topic).await;
     }
@@ -186,7 +186,7 @@ async fn moved_leaders(
         }
         let from = sum_of_ends(destination, topic).await;
         let took = flows_again(destination, topic, from, Instant::now()).await;
-        hold_to(QUICK, &format!("round {round}: all leaders moved"), took);
+        check_time_limit(QUICK, &format!("round {round}: all leaders moved"), took);
     }
     finish(source, destination, topic, load).await;
     daemon.assert_no_partition_failed();

@@ -18,7 +18,7 @@ use crate::support::daemon::state_topic;
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord};
-use crate::support::status::{hold_to, wait_mirrored};
+use crate::support::status::{check_time_limit, wait_mirrored};
 use crate::support::steps::start;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,6 +95,6 @@ async fn states_load_within_seconds_and_are_never_reported_as_unknown_meanwhile(
          NOT_COORDINATOR and {not_yet} of COORDINATOR_LOAD_IN_PROGRESS",
         started.elapsed()
     );
-    hold_to(Duration::from_secs(5), "all states are loaded", took);
+    check_time_limit(Duration::from_secs(5), "all states are loaded", took);
     wait_mirrored(&mut daemon, &topic, 0).await;
 }

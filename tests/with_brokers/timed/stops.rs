@@ -12,7 +12,7 @@ use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, records};
 use crate::support::proxy::Mode;
-use crate::support::status::{hold_to, partitions, scaled};
+use crate::support::status::{check_time_limit, partitions, scaled};
 use crate::support::steps::{all_ends, produce, restart, stop_and_time};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +71,7 @@ async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
         .zip(took)
     {
         let what = format!("{width} partitions STOPPED under load, source {source}");
-        hold_to(Duration::from_secs(3), &what, took);
+        check_time_limit(Duration::from_secs(3), &what, took);
     }
     for topic in &names {
         let ended = all_ends(destination, topic).await;

@@ -9,7 +9,7 @@ use crate::failover::long::pair::{Pair, application};
 use crate::support::ends::wait_for_same_end;
 use crate::support::kafka::ClusterOptions;
 use crate::support::producer::{Load, every_partition, records};
-use crate::support::status::{hold_to, scaled};
+use crate::support::status::{check_time_limit, scaled};
 use crate::support::steps::all_ends;
 
 /// Switches `topics` topics of `width` partitions each, under a load of 1,000 records per second.
@@ -81,7 +81,7 @@ async fn switch_within(limit: Duration, topics: usize, width: i32) {
         }
         eprintln!("from the start of the command: {:?}", first_write - begun);
         let what = format!("{} partitions without a writable side", all.len());
-        hold_to(limit, &what, first_write - last_write);
+        check_time_limit(limit, &what, first_write - last_write);
         wait_for_same_end(&to, &from, &names[..1]).await;
     };
     pair.explained("the switch", part).await;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout};
 use truemirror_config::{KerberosLogin, Keytab, Sasl, Security};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
+use truemirror_kafka::cluster::access_blocker::AccessBlocker;
 use truemirror_kafka::cluster::contact::Contact;
-use truemirror_kafka::cluster::hindrance::Hindrance;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
 use truemirror_kafka::network::dial::Secured;
 
@@ -28,7 +28,7 @@ async fn cluster_with_quota(is_silent: Arc<AtomicBool>) -> (Cluster, FakeBroker)
     let answered = Arc::clone(&listing);
     let broker = FakeBroker::start(Box::new(move |asked| {
         if is_silent.load(Ordering::SeqCst) {
-            return Some(Reply::Silence);
+            return Some(Reply::NoResponse);
         }
         if asked.is::<CreateTopicsRequest>() {
             let throttled = CreateTopicsResponse::default().with_throttle_time_ms(3_600_000);
@@ -67,7 +67,7 @@ async fn a_throttled_connection_blocks_neither_metadata_nor_liveness_detection()
     listing.unwrap().unwrap();
     let for_replicas = cluster.controller_for(Lane::Control).await.unwrap();
     assert_eq!(for_replicas.throttled_until(), None);
-    assert_eq!(cluster.hindrance(Instant::now()), None);
+    assert_eq!(cluster.access_blocker(Instant::now()), None);
     until_sign_of_life(&contact).await;
 
     is_silent.store(true, Ordering::SeqCst);
@@ -85,8 +85,8 @@ async fn a_throttled_metadata_connection_is_reported_as_throttled() {
     let creation = CreateTopicsRequest::default();
     control.call(&creation, HANG).await.unwrap();
 
-    let hindrance = cluster.hindrance(Instant::now());
-    assert_eq!(hindrance, Some(Hindrance::Throttled));
+    let access_blocker = cluster.access_blocker(Instant::now());
+    assert_eq!(access_blocker, Some(AccessBlocker::Throttled));
 }
 
 fn recorded_keytab() -> Vec<u8> {
@@ -132,15 +132,15 @@ async fn an_unresponsive_kdc_is_reported_and_the_cluster_still_counts_as_alive()
     let waits_and_hangs_up = async {
         let _request = kdc.accept().await.unwrap();
         until_sign_of_life(&contact).await;
-        let hindrance = cluster.hindrance(asked_at);
-        assert!(matches!(hindrance, Some(Hindrance::Login { .. })));
+        let access_blocker = cluster.access_blocker(asked_at);
+        assert!(matches!(access_blocker, Some(AccessBlocker::Login { .. })));
     };
     let (listing, ()) = tokio::join!(cluster.refresh(Topics::All), waits_and_hangs_up);
 
     let error = listing.unwrap_err();
     assert!(error.is_access_failure(), "{error:?}");
-    let hindrance = cluster.hindrance(asked_at).unwrap();
-    for text in [chain(&error).to_string(), hindrance.to_string()] {
+    let access_blocker = cluster.access_blocker(asked_at).unwrap();
+    for text in [chain(&error).to_string(), access_blocker.to_string()] {
         let names_kdc = text.contains("no KDC responds") && text.contains(&kdc_address);
         assert!(names_kdc, "{text}");
     }

@@ -33,13 +33,13 @@ use crate::support::poll_until;
 /// this.
 const SESSION: Duration = Duration::from_secs(9);
 /// The heartbeat interval.
-const PACE: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The fault that the next request of an API gets.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum Fault {
     Code(ErrorCode),
-    Silence,
+    NoResponse,
     Cut,
 }
 
@@ -48,7 +48,7 @@ enum Fate {
 struct Fake {
     address: Option<SocketAddr>,
     generation: i32,
-    fates: BTreeMap<i16, VecDeque<Fate>>,
+    fates: BTreeMap<i16, VecDeque<Fault>>,
     asked: Vec<(&'static str, Instant)>,
     /// Member id, claims and generation of each JoinGroup.
     joins: Vec<(String, usize, i32)>,
@@ -58,7 +58,7 @@ struct Fake {
 }
 
 impl Fake {
-    fn met<R: Request>(&mut self, asked: &Asked) -> Option<Result<(), Fate>> {
+    fn met<R: Request>(&mut self, asked: &Asked) -> Option<Result<(), Fault>> {
         if !asked.is::<R>() {
             return None;
         }
@@ -67,7 +67,7 @@ impl Fake {
             .fates
             .get_mut(&R::API_KEY)
             .and_then(VecDeque::pop_front);
-        let mute = self.mute.then_some(Fate::Silence);
+        let mute = self.mute.then_some(Fault::NoResponse);
         Some(fate.or(mute).map_or(Ok(()), Err))
     }
 
@@ -76,11 +76,11 @@ impl Fake {
         if let Some(reply) = answer_metadata(asked, &metadata("c", &[(1, at)], "t", &[1])) {
             return Some(reply);
         }
-        let code = |fate: Result<(), Fate>| match fate {
+        let code = |fate: Result<(), Fault>| match fate {
             Ok(()) => Ok(ErrorCode::NONE),
-            Err(Fate::Code(code)) => Ok(code),
-            Err(Fate::Silence) => Err(Reply::Silence),
-            Err(Fate::Cut) => Err(Reply::Close),
+            Err(Fault::Code(code)) => Ok(code),
+            Err(Fault::NoResponse) => Err(Reply::NoResponse),
+            Err(Fault::Cut) => Err(Reply::Close),
         };
         macro_rules! met {
             ($api:ty) => {
@@ -117,7 +117,7 @@ impl Fake {
             );
             self.joins.push(join);
             if self.rebalancing {
-                return Some(Reply::Silence);
+                return Some(Reply::NoResponse);
             }
             return Some(fate.map_or_else(
                 |reply| reply,
@@ -195,7 +195,7 @@ struct Member {
 }
 
 impl Member {
-    async fn start(fates: &[(i16, Fate)]) -> Self {
+    async fn start(fates: &[(i16, Fault)]) -> Self {
         let fake = Arc::new(Mutex::new(Fake::default()));
         for (api, fate) in fates {
             fake.lock()
@@ -278,51 +278,56 @@ async fn a_member_joins_despite_every_retriable_error() {
         (
             "a coordinator that is not elected",
             FIND,
-            Fate::Code(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+            Fault::Code(ErrorCode::COORDINATOR_NOT_AVAILABLE),
             1,
         ),
-        ("no answer to the question for it", FIND, Fate::Silence, 1),
+        (
+            "no answer to the question for it",
+            FIND,
+            Fault::NoResponse,
+            1,
+        ),
         (
             "a coordinator that loads",
             JOIN,
-            Fate::Code(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            Fault::Code(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             1,
         ),
         (
             "one that is it no more",
             JOIN,
-            Fate::Code(ErrorCode::NOT_COORDINATOR),
+            Fault::Code(ErrorCode::NOT_COORDINATOR),
             1,
         ),
         (
             "one that wants the id repeated",
             JOIN,
-            Fate::Code(ErrorCode::MEMBER_ID_REQUIRED),
+            Fault::Code(ErrorCode::MEMBER_ID_REQUIRED),
             1,
         ),
-        ("a connection that breaks", JOIN, Fate::Cut, 1),
+        ("a connection that breaks", JOIN, Fault::Cut, 1),
         (
             "missing rights, until they are granted",
             JOIN,
-            Fate::Code(ErrorCode::GROUP_AUTHORIZATION_FAILED),
+            Fault::Code(ErrorCode::GROUP_AUTHORIZATION_FAILED),
             1,
         ),
         (
             "a rebalance in between",
             SYNC,
-            Fate::Code(ErrorCode::REBALANCE_IN_PROGRESS),
+            Fault::Code(ErrorCode::REBALANCE_IN_PROGRESS),
             2,
         ),
-        ("a lost SyncGroup", SYNC, Fate::Cut, 2),
+        ("a lost SyncGroup", SYNC, Fault::Cut, 2),
     ];
     let case = |(what, api, fate, generation)| async move {
         let member = Member::start(&[(api, fate)]).await;
         member.settled(generation).await;
         let fake = member.fake();
         let again = &fake.joins[fake.joins.len() - 1];
-        let repeats = fake.joins.len() > 1 && !matches!(fate, Fate::Cut if api == JOIN);
+        let repeats = fake.joins.len() > 1 && !matches!(fate, Fault::Cut if api == JOIN);
         let known = repeats
-            && !matches!(fate, Fate::Code(code) if api == JOIN && code != ErrorCode::MEMBER_ID_REQUIRED);
+            && !matches!(fate, Fault::Code(code) if api == JOIN && code != ErrorCode::MEMBER_ID_REQUIRED);
         assert_eq!(
             again.0,
             if known { "m-1" } else { "" },
@@ -339,35 +344,39 @@ async fn heartbeats_keep_their_interval_and_each_error_leads_back_into_the_group
     // could decide throughout.
     let cases = [
         (
-            Fate::Code(ErrorCode::REBALANCE_IN_PROGRESS),
+            Fault::Code(ErrorCode::REBALANCE_IN_PROGRESS),
             Some("m-1"),
             true,
         ),
         (
-            Fate::Code(ErrorCode::ILLEGAL_GENERATION),
+            Fault::Code(ErrorCode::ILLEGAL_GENERATION),
             Some("m-1"),
             false,
         ),
-        (Fate::Code(ErrorCode::UNKNOWN_MEMBER_ID), Some(""), false),
-        (Fate::Code(ErrorCode::NOT_COORDINATOR), None, true),
+        (Fault::Code(ErrorCode::UNKNOWN_MEMBER_ID), Some(""), false),
+        (Fault::Code(ErrorCode::NOT_COORDINATOR), None, true),
         (
-            Fate::Code(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            Fault::Code(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
             None,
             true,
         ),
-        (Fate::Code(ErrorCode::COORDINATOR_NOT_AVAILABLE), None, true),
-        (Fate::Cut, None, true),
+        (
+            Fault::Code(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+            None,
+            true,
+        ),
+        (Fault::Cut, None, true),
     ];
-    let case = |(fate, member_id, keeps_right): (Fate, Option<&'static str>, bool)| async move {
+    let case = |(fate, member_id, keeps_lease): (Fault, Option<&'static str>, bool)| async move {
         // If the lease is to be lost, leave the next JoinGroup pending long enough to observe that.
-        let mut fates = vec![(BEAT, fate), (JOIN, Fate::Code(ErrorCode::NONE))];
-        fates.extend((!keeps_right).then_some((JOIN, Fate::Silence)));
+        let mut fates = vec![(BEAT, fate), (JOIN, Fault::Code(ErrorCode::NONE))];
+        fates.extend((!keeps_lease).then_some((JOIN, Fault::NoResponse)));
         let begin = Instant::now();
         let member = Member::start(&fates).await;
-        let mut rights = JoinSet::new();
+        let mut permissions = JoinSet::new();
         member.settled(1).await;
         let lease = member.handle.lease().clone();
-        rights.spawn(async move {
+        permissions.spawn(async move {
             while lease.may_decide() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -381,7 +390,7 @@ async fn heartbeats_keep_their_interval_and_each_error_leads_back_into_the_group
         let fake = member.fake();
         match member_id {
             Some(id) => {
-                let silence = usize::from(!keeps_right);
+                let silence = usize::from(!keeps_lease);
                 assert_eq!(fake.joins.len(), 2 + silence, "{:?}", fake.joins);
                 assert_eq!(
                     fake.joins[1],
@@ -394,13 +403,20 @@ async fn heartbeats_keep_their_interval_and_each_error_leads_back_into_the_group
                 assert!(fake.count("FindCoordinator") >= 2, "{:?}", fake.asked);
             }
         }
-        assert_eq!(rights.try_join_next().is_none(), keeps_right, "{fate:?}");
+        assert_eq!(
+            permissions.try_join_next().is_none(),
+            keeps_lease,
+            "{fate:?}"
+        );
         let beats = fake.asked.iter().filter(|(api, _)| *api == "Heartbeat");
         let beats: Vec<_> = beats.map(|(_, at)| *at).collect();
         // Only the repeated heartbeat comes early. A heartbeat that comes after the lease shows as
         // another join above.
         let since = beats[3] - begin;
-        assert!(since > 3 * PACE - Duration::from_millis(20), "{since:?}");
+        assert!(
+            since > 3 * HEARTBEAT_INTERVAL - Duration::from_millis(20),
+            "{since:?}"
+        );
     };
     join_all(cases.map(case)).await;
 }
@@ -448,7 +464,7 @@ async fn the_lease_survives_a_long_rebalance_but_not_an_unresponsive_coordinator
 #[tokio::test]
 async fn a_normal_shutdown_keeps_the_membership_and_leaving_sends_leave_group() {
     for leaves in [false, true] {
-        let moves = Fate::Code(ErrorCode::NOT_COORDINATOR);
+        let moves = Fault::Code(ErrorCode::NOT_COORDINATOR);
         let mut member = Member::start(&[(LEAVE, moves)]).await;
         member.settled(1).await;
         if leaves {

@@ -42,7 +42,7 @@ fn damaged(mut batch: BytesMut) -> Bytes {
 
 /// A broker's response to one Fetch.
 #[derive(Clone, Debug)]
-enum Said {
+enum ScriptedResponse {
     /// These bytes, with the watermark.
     Records(Bytes, i64),
     Error(ErrorCode),
@@ -51,19 +51,19 @@ enum Said {
     Closes,
 }
 
-fn answer(asked: &Asked, said: Said) -> Reply {
+fn answer(asked: &Asked, said: ScriptedResponse) -> Reply {
     let mut data = PartitionData::default();
     match said {
-        Said::Records(records, watermark) => {
+        ScriptedResponse::Records(records, watermark) => {
             data.records = Some(records);
             data.high_watermark = watermark;
             data.last_stable_offset = watermark;
         }
-        Said::Error(code) => data.error_code = code,
-        Said::Nothing => {
+        ScriptedResponse::Error(code) => data.error_code = code,
+        ScriptedResponse::Nothing => {
             return asked.answer::<FetchRequest>(&FetchResponse::default());
         }
-        Said::Closes => return Reply::Close,
+        ScriptedResponse::Closes => return Reply::Close,
     }
     let response = FetchResponse {
         responses: vec![FetchableTopicResponse {
@@ -78,7 +78,10 @@ fn answer(asked: &Asked, said: Said) -> Reply {
 
 /// Reads 0 to 20 from brokers that send these responses in order. The broker that gets the first
 /// request leads until the script has NOT_LEADER_OR_FOLLOWER. Then the other broker leads.
-async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadError>, Vec<String>) {
+async fn read(
+    script: Vec<ScriptedResponse>,
+    topic_id: TopicId,
+) -> (Result<Vec<i64>, ReadError>, Vec<String>) {
     let log = Arc::new(Mutex::new(Vec::new()));
     let script = Arc::new(Mutex::new(script.into_iter()));
     let leader = Arc::new(Mutex::new(1));
@@ -100,7 +103,10 @@ async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadErr
                 );
                 log.lock().unwrap().push(line);
                 let said = script.lock().unwrap().next()?;
-                if matches!(said, Said::Error(ErrorCode::NOT_LEADER_OR_FOLLOWER)) {
+                if matches!(
+                    said,
+                    ScriptedResponse::Error(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+                ) {
                     *leader.lock().unwrap() = 3 - id;
                 }
                 return Some(answer(asked, said));
@@ -138,17 +144,17 @@ async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadErr
 
 #[tokio::test]
 async fn transient_fetch_errors_are_retried_without_losing_a_record() {
-    let good = |base_offset| Said::Records(batch(base_offset), 20);
-    let cut = |length: usize| Said::Records(batch(0).slice(..length), 20);
-    let bad = || Said::Records(damaged(BytesMut::from(&batch(10)[..])), 20);
+    let good = |base_offset| ScriptedResponse::Records(batch(base_offset), 20);
+    let cut = |length: usize| ScriptedResponse::Records(batch(0).slice(..length), 20);
+    let bad = || ScriptedResponse::Records(damaged(BytesMut::from(&batch(10)[..])), 20);
     let two = {
         let mut bytes = BytesMut::from(&batch(0)[..]);
         bytes.extend_from_slice(&damaged(BytesMut::from(&batch(10)[..])));
-        Said::Records(bytes.freeze(), 20)
+        ScriptedResponse::Records(bytes.freeze(), 20)
     };
     let size = batch(0).len();
     let all: Vec<i64> = (0..20).collect();
-    let empty = |watermark| Said::Records(Bytes::new(), watermark);
+    let empty = |watermark| ScriptedResponse::Records(Bytes::new(), watermark);
     for (what, script, wanted, asked) in [
         (
             "nothing goes wrong",
@@ -160,7 +166,7 @@ async fn transient_fetch_errors_are_retried_without_losing_a_record() {
             "the leader moves",
             vec![
                 good(0),
-                Said::Error(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                ScriptedResponse::Error(ErrorCode::NOT_LEADER_OR_FOLLOWER),
                 good(10),
             ],
             all.clone(),
@@ -169,10 +175,10 @@ async fn transient_fetch_errors_are_retried_without_losing_a_record() {
         (
             "the connection breaks and the broker throttles",
             vec![
-                Said::Closes,
+                ScriptedResponse::Closes,
                 good(0),
-                Said::Nothing,
-                Said::Nothing,
+                ScriptedResponse::Nothing,
+                ScriptedResponse::Nothing,
                 good(10),
             ],
             all.clone(),
@@ -198,7 +204,12 @@ async fn transient_fetch_errors_are_retried_without_losing_a_record() {
         ),
         (
             "a batch behind the range proves a hole, an empty answer does not",
-            vec![good(0), empty(20), empty(20), Said::Records(batch(30), 40)],
+            vec![
+                good(0),
+                empty(20),
+                empty(20),
+                ScriptedResponse::Records(batch(30), 40),
+            ],
             (0..10).collect(),
             vec!["1: 0 1000", "1: 10 1000", "1: 10 1000", "1: 10 1000"],
         ),
@@ -235,13 +246,13 @@ async fn transient_fetch_errors_are_retried_without_losing_a_record() {
 
 #[tokio::test]
 async fn the_reader_gives_up_on_persistent_errors() {
-    let bad = || Said::Records(damaged(BytesMut::from(&batch(0)[..])), 20);
+    let bad = || ScriptedResponse::Records(damaged(BytesMut::from(&batch(0)[..])), 20);
     let (found, log) = read(vec![bad(), bad(), bad(), bad()], ID).await;
     assert!(matches!(found, Err(ReadError::Batch { .. })), "{found:?}");
     assert_eq!(log.len(), 4);
 
     // A broker that gives other offsets than those asked for.
-    let old = || Said::Records(batch(0), 20);
+    let old = || ScriptedResponse::Records(batch(0), 20);
     let (found, log) = read(vec![old(), old(), old(), old(), old()], ID).await;
     assert!(
         matches!(found, Err(ReadError::NoProgress { position: 10, .. })),
@@ -249,7 +260,7 @@ async fn the_reader_gives_up_on_persistent_errors() {
     );
     assert_eq!(log.len(), 5);
 
-    let denied = Said::Error(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let denied = ScriptedResponse::Error(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     let (found, log) = read(vec![denied], ID).await;
     assert!(
         matches!(
@@ -270,7 +281,11 @@ async fn the_reader_gives_up_on_persistent_errors() {
     );
     assert!(log.is_empty());
 
-    let (found, _) = read(vec![Said::Error(ErrorCode::KAFKA_STORAGE_ERROR); 1_000], ID).await;
+    let (found, _) = read(
+        vec![ScriptedResponse::Error(ErrorCode::KAFKA_STORAGE_ERROR); 1_000],
+        ID,
+    )
+    .await;
     assert!(
         matches!(found, Err(ReadError::Unavailable { position: 0, .. })),
         "{found:?}"

@@ -55,7 +55,7 @@ use crate::support::fake_broker::{
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A timeout in real time, long enough for a machine that stalls.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens a connection over an in-memory pipe to a fake broker that responds according to `script`.
 async fn connected<F>(script: F) -> (Connection, JoinSet<()>)
@@ -71,7 +71,7 @@ where
         ..Default::default()
     };
     let connection =
-        Connection::establish(ours, "test", options, &TaskTracker::new(), PATIENCE).await;
+        Connection::establish(ours, "test", options, &TaskTracker::new(), REAL_TIMEOUT).await;
     (connection.unwrap(), broker)
 }
 
@@ -148,7 +148,7 @@ async fn a_request_on_a_closing_connection_fails_with_the_close_reason() {
     let stream = tokio::io::join(Watched(read, Box::new(ask)), write);
     let options = ConnectionOptions::default();
     let tasks = TaskTracker::new();
-    let connection = Connection::establish(stream, "test", options, &tasks, PATIENCE).await;
+    let connection = Connection::establish(stream, "test", options, &tasks, REAL_TIMEOUT).await;
     established.set(connection.unwrap()).unwrap();
     broker.abort_all();
     let error = answers.recv().await.unwrap().await.unwrap_err();
@@ -455,8 +455,8 @@ async fn dropping_the_last_handle_closes_the_connection() {
 fn options(bootstrap: &[SocketAddr]) -> ClusterOptions {
     let servers = bootstrap.iter().map(ToString::to_string).collect();
     ClusterOptions {
-        request_timeout: PATIENCE,
-        connect_timeout: PATIENCE,
+        request_timeout: REAL_TIMEOUT,
+        connect_timeout: REAL_TIMEOUT,
         ..ClusterOptions::new(Side::Source, servers)
     }
 }
@@ -474,10 +474,10 @@ async fn scripted(response: &Arc<Mutex<MetadataResponse>>) -> FakeBroker {
 }
 
 /// A cluster whose broker 1 responds and whose broker 2 does not.
-async fn half_mute(deadline: Duration) -> (Cluster, [FakeBroker; 2]) {
+async fn half_unresponsive(deadline: Duration) -> (Cluster, [FakeBroker; 2]) {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let well = scripted(&answer).await;
-    let mute = FakeBroker::start(Box::new(|_| Some(Reply::Silence))).await;
+    let mute = FakeBroker::start(Box::new(|_| Some(Reply::NoResponse))).await;
     *answer.lock().unwrap() = metadata("c", &[(1, well.address), (2, mute.address)], "t", &[1, 2]);
     let cluster = Cluster::new(ClusterOptions {
         request_timeout: deadline,
@@ -495,20 +495,20 @@ async fn half_mute(deadline: Duration) -> (Cluster, [FakeBroker; 2]) {
 
 #[tokio::test]
 async fn callers_of_an_unresponsive_broker_share_one_connection_attempt() {
-    let (cluster, [_well, mute]) = half_mute(PATIENCE).await;
+    let (cluster, [_well, mute]) = half_unresponsive(REAL_TIMEOUT).await;
     let started = Instant::now();
     let connect = || cluster.broker(BrokerId(2), Lane::Produce(0));
     let (a, b) = tokio::join!(connect(), connect());
     assert!(matches!(a, Err(ConnectError::Setup { .. })), "{a:?}");
     assert!(b.is_err());
-    assert!(started.elapsed() >= PATIENCE, "{:?}", started.elapsed());
+    assert!(started.elapsed() >= REAL_TIMEOUT, "{:?}", started.elapsed());
     assert_eq!(mute.connections(), 1, "one attempt for both callers");
     cluster.close().await;
 }
 
 #[tokio::test]
 async fn an_unresponsive_broker_delays_no_request_to_another_broker() {
-    let (cluster, _brokers) = half_mute(2 * HANG).await;
+    let (cluster, _brokers) = half_unresponsive(2 * HANG).await;
     let well_calls = async {
         let connection = cluster.broker(BrokerId(1), Lane::Produce(0)).await.unwrap();
         for _ in 0..20 {
@@ -597,7 +597,7 @@ async fn a_lost_fetch_session_is_retried_with_a_full_fetch() {
         let cluster = cluster.clone();
         let wanted = vec![wanted.clone()];
         let lane = Lane::Fetch(0);
-        let asked = fetcher.fetch(cluster, BrokerId(1), lane, wanted, limits, PATIENCE);
+        let asked = fetcher.fetch(cluster, BrokerId(1), lane, wanted, limits, REAL_TIMEOUT);
         let (back, outcome) = asked.await;
         fetcher = back;
         answers.push(outcome.map(|outcome| outcome.partitions.len()));
@@ -671,7 +671,7 @@ async fn the_bootstrap_name_is_resolved_again_when_all_known_brokers_are_unreach
     *answer.lock().unwrap() = metadata("c", &[(1, old.address)], "t", &[1]);
     let target = Arc::new(Mutex::new(old.address));
     let resolved = Arc::clone(&target);
-    let mut connector = TcpConnector::new(PATIENCE, Some(64 * 1024));
+    let mut connector = TcpConnector::new(REAL_TIMEOUT, Some(64 * 1024));
     connector.resolve = Arc::new(move |host, port| {
         let at = match host.parse::<IpAddr>() {
             Ok(ip) => SocketAddr::new(ip, port),
@@ -946,7 +946,7 @@ async fn a_denied_append_succeeds_when_it_is_retried_with_permission() {
     let partition = TopicPartition::new("t", 0);
     let config = AppendConfig::new(producer_id("test", &partition, 0));
     let id = TopicId::default();
-    let mut log = LogAppender::new(cluster, partition, id, config, PATIENCE, || 0);
+    let mut log = LogAppender::new(cluster, partition, id, config, REAL_TIMEOUT, || 0);
     let mut outcomes = Vec::new();
     while outcomes.len() < 2 {
         match log.settle().await {

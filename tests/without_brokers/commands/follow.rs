@@ -55,7 +55,7 @@ impl Site {
         self.exchange.lock().unwrap().response = Some(response);
     }
 
-    fn fall_silent(&self) {
+    fn stop_responding(&self) {
         self.exchange.lock().unwrap().response = None;
     }
 
@@ -148,7 +148,7 @@ async fn only_a_newer_generation_triggers_the_command_even_after_a_restart() {
 
     // Only the outdated site responds to the new process.
     follower.kill().await.unwrap();
-    west.fall_silent();
+    west.stop_responding();
     let _follower = start(follow(directory, &[&east, &west], &[]));
     calls.push("active west 7");
     wait_for_calls(directory, &calls).await;

@@ -71,7 +71,7 @@ async fn expect(files: &[&str], arguments: &[&str], part: Part, wanted: &str) {
     let (warnings, harmless) = notes
         .split_once("(no action needed):")
         .unwrap_or((&notes, ""));
-    let is_right = match part {
+    let is_correct = match part {
         Refusal => output.status.code() == Some(1) && errors.contains(wanted),
         Warning => warnings.starts_with("WARNING") && warnings.contains(wanted),
         Harmless => harmless.contains(wanted),
@@ -79,7 +79,7 @@ async fn expect(files: &[&str], arguments: &[&str], part: Part, wanted: &str) {
     };
 
     let printed = format!("{notes}{errors}");
-    assert!(is_right, "{part:?}: {wanted}\n{printed}");
+    assert!(is_correct, "{part:?}: {wanted}\n{printed}");
     assert_eq!(connection.is_none(), matches!(part, Refusal), "{printed}");
     assert!(!printed.contains(SECRET), "{printed}");
 }

@@ -8,7 +8,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection};
 
-use crate::support::security::Authority;
+use crate::support::security::TestCa;
 
 /// Runs `init` in a directory with this `mm2.properties`: exit code and standard error. It must
 /// write no file.
@@ -111,7 +111,7 @@ fn a_self_signed_certificate_is_explained() {
                 connection.complete_io(&mut stream.unwrap()).ok();
             }
         });
-        let other = Authority::new("another authority");
+        let other = TestCa::new("another authority");
         let trusted = format!("ca_file={}", other.ca_file().display());
         let (code, said) = refused("", &["--source", &address, "--source-security", &trusted]);
         assert_eq!(code, Some(1), "{said}");

@@ -149,11 +149,11 @@ async fn a_file_that_enables_only_tls_1_3_offers_no_other_version() {
     const BOTH: &[u8] = &[0, 43, 0, 5, 4, 3, 4, 3, 3];
 
     let hardened = include_str!("../../data/imports/tls13-only.properties");
-    let authority = crate::support::security::Authority::new("brokers");
-    let file = authority.directory().join("client.properties");
+    let test_ca = crate::support::security::TestCa::new("brokers");
+    let file = test_ca.directory().join("client.properties");
 
     for (text, versions) in [(hardened, ONLY_1_3), ("security.protocol=SSL\n", BOTH)] {
-        let trust = authority.ca_file();
+        let trust = test_ca.ca_file();
         std::fs::write(
             &file,
             format!("{text}ssl.truststore.location={}", trust.display()),

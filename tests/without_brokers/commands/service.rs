@@ -17,7 +17,7 @@ use crate::support::poll_until;
 use crate::support::process::signal;
 
 /// A server that accepts connections and never responds, with its address.
-fn silent_server() -> (TcpListener, String) {
+fn unresponsive_server() -> (TcpListener, String) {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = server.local_addr().unwrap().to_string();
     (server, address)
@@ -33,7 +33,8 @@ fn config(source: &str, destination: &str) -> String {
 
 #[test]
 fn systemd_is_notified_of_startup_while_both_clusters_are_unresponsive() {
-    let [(_source, source), (_destination, destination)] = [silent_server(), silent_server()];
+    let [(_source, source), (_destination, destination)] =
+        [unresponsive_server(), unresponsive_server()];
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();
@@ -50,7 +51,8 @@ fn systemd_is_notified_of_startup_while_both_clusters_are_unresponsive() {
 
 #[test]
 fn log_lines_have_a_priority_prefix_only_when_written_to_the_journal() {
-    let [(_source, source), (_destination, destination)] = [silent_server(), silent_server()];
+    let [(_source, source), (_destination, destination)] =
+        [unresponsive_server(), unresponsive_server()];
     let dir = tempfile::tempdir().unwrap();
     let [file, log] = ["t.toml", "log"].map(|name| dir.path().join(name));
     let good = config(&source, &destination);
@@ -86,7 +88,8 @@ fn log_lines_have_a_priority_prefix_only_when_written_to_the_journal() {
 #[tokio::test]
 async fn a_reload_waits_until_a_referenced_password_file_exists() {
     const RELOADED: &str = "truemirror_config_last_reload_successful";
-    let [(_source, source), (_destination, destination)] = [silent_server(), silent_server()];
+    let [(_source, source), (_destination, destination)] =
+        [unresponsive_server(), unresponsive_server()];
     let dir = tempfile::tempdir().unwrap();
     let password = dir.path().join("password");
     let good = config(&source, &destination);
@@ -116,12 +119,12 @@ async fn readyz_reports_an_unresponsive_source_and_not_the_healthy_destination()
     let known = Arc::clone(&advertised);
     let broker = FakeBroker::start(Box::new(move |asked| {
         let listing = metadata("c", &[(1, *known.get()?)], "t", &[1]);
-        let other = (!asked.is::<ApiVersionsRequest>()).then_some(Reply::Silence);
+        let other = (!asked.is::<ApiVersionsRequest>()).then_some(Reply::NoResponse);
         answer_metadata(asked, &listing).or(other)
     }))
     .await;
     let destination = advertised.get_or_init(|| broker.address).to_string();
-    let (_source, source) = silent_server();
+    let (_source, source) = unresponsive_server();
     let mut daemon = Daemon::start(&config(&source, &destination));
 
     let obstacles = poll_until("the destination has answered", async || {

@@ -43,7 +43,7 @@ use truemirror_wire::schema::Request;
 
 use crate::support::HANG;
 use crate::support::process::{in_own_process, resident_bytes};
-use crate::support::security::{Authority, PASSWORD, TokenEndpoint, secret_file};
+use crate::support::security::{PASSWORD, TestCa, TokenEndpoint, secret_file};
 
 /// A deadline that no test reaches, so it cannot cause the result.
 const NEVER: Duration = Duration::from_secs(3600);
@@ -87,7 +87,7 @@ impl Service for Counting {
 /// and any client with a certificate named `sidecar-1` (peer).
 struct Listening {
     address: SocketAddr,
-    authority: Authority,
+    test_ca: TestCa,
     service: Counting,
     metrics: Metrics,
     tasks: TaskTracker,
@@ -101,7 +101,7 @@ enum Tls {
     Both,
 }
 
-fn users_file(authority: &Authority) -> PathBuf {
+fn users_file(test_ca: &TestCa) -> PathBuf {
     let credential = ScramCredential::derive(
         ScramHash::Sha512,
         PASSWORD,
@@ -116,21 +116,21 @@ fn users_file(authority: &Authority) -> PathBuf {
         + &user("olga", "observer")
         + &user("peter", "peer")
         + "[sidecar-1]\nroles = [\"peer\"]\n";
-    let path = authority.directory().join("users.toml");
+    let path = test_ca.directory().join("users.toml");
     std::fs::write(&path, text).unwrap();
     path
 }
 
 impl Listening {
     async fn start(tls: Tls, options: ListenerOptions) -> Self {
-        let authority = Authority::new("authority");
-        let server = authority.issue("listener", &["127.0.0.1"]);
-        Self::start_as(&server, authority, tls, options).await
+        let test_ca = TestCa::new("authority");
+        let server = test_ca.issue("listener", &["127.0.0.1"]);
+        Self::start_as(&server, test_ca, tls, options).await
     }
 
     async fn start_as(
         server: &crate::support::security::Identity,
-        authority: Authority,
+        test_ca: TestCa,
         tls: Tls,
         options: ListenerOptions,
     ) -> Self {
@@ -141,13 +141,13 @@ impl Listening {
                     key_file: server.key_file.clone().into(),
                     key_password: None,
                 },
-                client_ca_file: (tls == Tls::Both).then(|| authority.ca_file().into()),
+                client_ca_file: (tls == Tls::Both).then(|| test_ca.ca_file().into()),
             };
             TlsServer::new("listener", &config, Arc::new(|_| {})).unwrap()
         });
         let security = ListenerSecurity {
             tls,
-            users: Some(Users::open(&users_file(&authority)).unwrap()),
+            users: Some(Users::open(&users_file(&test_ca)).unwrap()),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -164,7 +164,7 @@ impl Listening {
         ));
         Self {
             address,
-            authority,
+            test_ca,
             service,
             metrics,
             tasks: TaskTracker::new(),
@@ -176,7 +176,7 @@ impl Listening {
     async fn logged_in(&self, user: &str, password: &str, tls: bool) -> Result<Connection, String> {
         let security = Security {
             tls: tls.then(|| ClientTls {
-                ca_file: Some(self.authority.ca_file().into()),
+                ca_file: Some(self.test_ca.ca_file().into()),
                 identity: None,
                 verify_hostname: true,
                 offers_tls_1_2: true,
@@ -189,7 +189,7 @@ impl Listening {
     fn scram(&self, user: &str, password: &str) -> Sasl {
         Sasl::ScramSha512(Login {
             username: user.to_owned(),
-            password: SecretSource::File(secret_file(self.authority.directory(), password)),
+            password: SecretSource::File(secret_file(self.test_ca.directory(), password)),
         })
     }
 
@@ -321,7 +321,7 @@ async fn an_independent_client_authenticates_with_scram_or_plain_over_tls_with_p
     );
 
     let secure = Listening::start(Tls::Server, options()).await;
-    let ca = secure.authority.ca_file();
+    let ca = secure.test_ca.ca_file();
     let ca = ca.to_str().unwrap();
     for mechanism in ["SCRAM-SHA-512", "PLAIN"] {
         let (code, answer) = secure.python(&[ca, mechanism, "peter", PASSWORD]).await;
@@ -346,7 +346,7 @@ async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
     let listening = Listening::start(Tls::Both, options()).await;
     let security = |identity: Option<&crate::support::security::Identity>| Security {
         tls: Some(ClientTls {
-            ca_file: Some(listening.authority.ca_file().into()),
+            ca_file: Some(listening.test_ca.ca_file().into()),
             identity: identity.map(|identity| Ours {
                 cert_file: identity.cert_file.clone().into(),
                 key_file: identity.key_file.clone().into(),
@@ -357,7 +357,7 @@ async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
         }),
         sasl: None,
     };
-    let known = listening.authority.issue("sidecar-1", &[]);
+    let known = listening.test_ca.issue("sidecar-1", &[]);
     let connection = listening.connect(&security(Some(&known))).await.unwrap();
     let write = connection
         .call(&WriteMirrorStatesRequest::default(), HANG)
@@ -365,7 +365,7 @@ async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
     assert_eq!(write.unwrap().error_code, ErrorCode::NONE);
 
     // Another certificate from the same CA grants nothing until the client authenticates with SASL.
-    let unknown = listening.authority.issue("sidecar-2", &[]);
+    let unknown = listening.test_ca.issue("sidecar-2", &[]);
     let connection = listening.connect(&security(Some(&unknown))).await.unwrap();
     let write = connection
         .call(&WriteMirrorStatesRequest::default(), HANG)
@@ -378,7 +378,7 @@ async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
 
     // A certificate does not replace a password. A user with a password must authenticate with it,
     // even if the certificate names that user.
-    let peter = listening.authority.issue("peter", &[]);
+    let peter = listening.test_ca.issue("peter", &[]);
     let connection = listening.connect(&security(Some(&peter))).await.unwrap();
     let write = connection
         .call(&WriteMirrorStatesRequest::default(), HANG)
@@ -400,7 +400,7 @@ async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
 
     let none = listening.connect(&security(None)).await.unwrap_err();
     assert!(none.contains("set cert_file and key_file"), "{none}");
-    let somebody = Authority::new("somebody else");
+    let somebody = TestCa::new("somebody else");
     let strange = somebody.issue("sidecar-1", &[]);
     let refused = listening
         .connect(&security(Some(&strange)))
@@ -413,7 +413,7 @@ async fn a_client_certificate_authenticates_a_user_who_has_no_password() {
 #[tokio::test]
 async fn concurrent_connections_try_a_wrong_password_only_once() {
     let listening = Listening::start(Tls::No, options()).await;
-    let secret = secret_file(listening.authority.directory(), "wrong");
+    let secret = secret_file(listening.test_ca.directory(), "wrong");
     let security = Security {
         tls: None,
         sasl: Some(Sasl::ScramSha512(Login {
@@ -436,7 +436,7 @@ async fn a_user_removed_from_the_file_is_disconnected_and_a_new_one_is_accepted(
     let connection = listening.logged_in("peter", PASSWORD, false).await.unwrap();
     let read = ReadMirrorStatesRequest::default();
     assert!(connection.call(&read, HANG).await.is_ok());
-    let path = listening.authority.directory().join("users.toml");
+    let path = listening.test_ca.directory().join("users.toml");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("[peter]", "[petra]")).unwrap();
     // The next authentication rereads the file. Otherwise it is reread periodically.
@@ -468,9 +468,9 @@ async fn an_invalid_server_certificate_is_reported_with_the_reason() {
         ),
         ("127.0.0.1", 2020, &["has expired", "clock"]),
     ] {
-        let authority = Authority::new("authority");
-        let server = authority.issue_until("listener", &[hosts], year);
-        let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;
+        let test_ca = TestCa::new("authority");
+        let server = test_ca.issue_until("listener", &[hosts], year);
+        let listening = Listening::start_as(&server, test_ca, Tls::Server, options()).await;
         let error = listening
             .logged_in("peter", PASSWORD, true)
             .await
@@ -482,9 +482,9 @@ async fn an_invalid_server_certificate_is_reported_with_the_reason() {
     }
     // A client with `verify_hostname` off skips the host name check. It still runs all other
     // certificate checks.
-    let authority = Authority::new("authority");
-    let server = authority.issue("listener", &["kafka.example.org"]);
-    let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;
+    let test_ca = TestCa::new("authority");
+    let server = test_ca.issue("listener", &["kafka.example.org"]);
+    let listening = Listening::start_as(&server, test_ca, Tls::Server, options()).await;
     let any_host = |ca_file| Security {
         tls: Some(ClientTls {
             ca_file: Some(Location::File(ca_file)),
@@ -494,9 +494,9 @@ async fn an_invalid_server_certificate_is_reported_with_the_reason() {
         }),
         sasl: None,
     };
-    let good = any_host(listening.authority.ca_file());
+    let good = any_host(listening.test_ca.ca_file());
     assert!(listening.connect(&good).await.is_ok());
-    let foreign = Authority::new("somebody else");
+    let foreign = TestCa::new("somebody else");
     let error = listening
         .connect(&any_host(foreign.ca_file()))
         .await
@@ -506,12 +506,12 @@ async fn an_invalid_server_certificate_is_reported_with_the_reason() {
 
 #[tokio::test]
 async fn a_replaced_server_certificate_is_used_for_the_next_connection() {
-    let authority = Authority::new("authority");
-    let shown = authority.issue("listener", &["127.0.0.1"]);
-    let listening = Listening::start_as(&shown, authority, Tls::Server, options()).await;
+    let test_ca = TestCa::new("authority");
+    let shown = test_ca.issue("listener", &["127.0.0.1"]);
+    let listening = Listening::start_as(&shown, test_ca, Tls::Server, options()).await;
     assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
     // A new certificate without its key changes nothing.
-    let other = Authority::new("another one");
+    let other = TestCa::new("another one");
     let next = other.issue("next", &["127.0.0.1"]);
     std::fs::copy(&next.cert_file, &shown.cert_file).unwrap();
     assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
@@ -521,7 +521,7 @@ async fn a_replaced_server_certificate_is_used_for_the_next_connection() {
         .await
         .unwrap_err();
     assert!(error.contains("untrusted CA"), "{error}");
-    std::fs::copy(other.ca_file(), listening.authority.ca_file()).unwrap();
+    std::fs::copy(other.ca_file(), listening.test_ca.ca_file()).unwrap();
     assert!(listening.logged_in("peter", PASSWORD, true).await.is_ok());
 }
 

@@ -129,7 +129,7 @@ struct World {
     /// `true` where the source has a record.
     source: Vec<bool>,
     /// Ends of the source's batches and holes, and the times of their records.
-    cuts: Vec<(i64, i64)>,
+    batch_ends: Vec<(i64, i64)>,
     now: i64,
     poison: Option<i64>,
     log: Log,
@@ -151,21 +151,21 @@ impl World {
     fn new(seed: u64, faults: Faults) -> Self {
         let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let mut source = Vec::new();
-        let mut cuts = Vec::new();
+        let mut batch_ends = Vec::new();
         for _ in 0..rng.below(14) + 3 {
             let record = !(faults.holes && rng.chance(35));
             let len = rng.below(if record { 6 } else { 4 }) + 1;
             source.extend(std::iter::repeat_n(record, len as usize));
             let is_old = faults.old_records && rng.chance(50);
             let age = if is_old { DAY_MS } else { 1000 };
-            cuts.push((source.len() as i64, NOW - age));
+            batch_ends.push((source.len() as i64, NOW - age));
         }
         let poison = faults.poison.then(|| rng.index(source.len()) as i64);
         let mut world = Self {
             rng,
             faults,
             source,
-            cuts,
+            batch_ends,
             now: NOW,
             poison,
             log: Log::default(),
@@ -178,13 +178,13 @@ impl World {
             has_returned_in_overlap: false,
         };
         for index in 0..faults.writers {
-            let writer = world.born(index);
+            let writer = world.new_writer(index);
             world.writers.push(writer);
         }
         world
     }
 
-    fn born(&mut self, index: usize) -> Writer {
+    fn new_writer(&mut self, index: usize) -> Writer {
         let mut machine = AppendMachine::new(AppendConfig {
             max_in_flight: 1 + self.rng.index(5),
             producer_expiration: Duration::from_millis(DAY_MS as u64),
@@ -439,7 +439,7 @@ impl World {
             .as_ref()
             .is_none_or(|failure| !failure.is_permanent())
         {
-            self.writers[writer] = self.born(writer);
+            self.writers[writer] = self.new_writer(writer);
         } else {
             self.writers[writer].failed = failed;
         }
@@ -516,7 +516,7 @@ impl World {
             return;
         }
         let (end, max_timestamp) = *self
-            .cuts
+            .batch_ends
             .iter()
             .find(|(cut, _)| *cut > cursor)
             .expect("a cut behind every offset");
@@ -573,7 +573,10 @@ impl World {
             let Some(Content::Record(_)) = self.expected(span.end_offset) else {
                 return;
             };
-            let next = self.cuts.iter().find(|(cut, _)| *cut > span.end_offset);
+            let next = self
+                .batch_ends
+                .iter()
+                .find(|(cut, _)| *cut > span.end_offset);
             let (end, timestamp) = *next.expect("a cut behind every offset");
             span.end_offset = end;
             span.max_timestamp = span.max_timestamp.max(timestamp);
@@ -747,7 +750,7 @@ fn run(seed: u64, faults: Faults) -> World {
             }
             Some(AppendFailure::Refused { offset, code: 87 }) => {
                 let poison = world.poison.expect("only a poisoned batch is refused");
-                let ends = world.cuts.iter().map(|(end, _)| *end);
+                let ends = world.batch_ends.iter().map(|(end, _)| *end);
                 let first_offset = ends.filter(|end| *end <= poison).max().unwrap_or(0);
                 assert!(
                     (first_offset..=poison).contains(offset) && world.log.end() >= first_offset,
@@ -813,7 +816,7 @@ fn schedules(name: &str, faults: Faults) -> Counts {
     counts
 }
 
-const CALM: Faults = Faults {
+const BASE_FAULTS: Faults = Faults {
     holes: false,
     writers: 1,
     old_records: false,
@@ -828,25 +831,37 @@ const CALM: Faults = Faults {
 };
 
 /// No request of a dead connection is handled after the drain period.
-const PUNCTUAL: Faults = Faults {
+const NO_LATE_REQUESTS: Faults = Faults {
     late: false,
     late_after_election: false,
-    ..CALM
+    ..BASE_FAULTS
 };
 
 #[test]
 fn the_log_matches_the_source_with_one_writer() {
-    schedules("one writer", CALM);
+    schedules("one writer", BASE_FAULTS);
 }
 
 #[test]
 fn the_log_matches_the_source_with_two_writers() {
-    schedules("two writers", Faults { writers: 2, ..CALM });
+    schedules(
+        "two writers",
+        Faults {
+            writers: 2,
+            ..BASE_FAULTS
+        },
+    );
 }
 
 #[test]
 fn the_log_matches_the_source_with_three_writers() {
-    schedules("three writers", Faults { writers: 3, ..CALM });
+    schedules(
+        "three writers",
+        Faults {
+            writers: 3,
+            ..BASE_FAULTS
+        },
+    );
 }
 
 #[test]
@@ -855,7 +870,7 @@ fn the_log_never_advances_past_a_rejected_batch() {
         "a refused batch",
         Faults {
             poison: true,
-            ..CALM
+            ..BASE_FAULTS
         },
     );
 }
@@ -867,7 +882,7 @@ fn two_writers_never_advance_past_a_rejected_batch() {
         Faults {
             poison: true,
             writers: 2,
-            ..CALM
+            ..BASE_FAULTS
         },
     );
 }
@@ -878,7 +893,7 @@ fn a_record_from_another_producer_fails_the_partition() {
         "a foreign writer",
         Faults {
             foreign: true,
-            ..CALM
+            ..BASE_FAULTS
         },
     );
 }
@@ -889,7 +904,7 @@ fn the_log_matches_a_source_with_holes() {
         "holes",
         Faults {
             holes: true,
-            ..PUNCTUAL
+            ..NO_LATE_REQUESTS
         },
     );
 }
@@ -901,7 +916,7 @@ fn holes_are_filled_correctly_when_a_leader_is_reelected() {
         Faults {
             holes: true,
             returning_leaders: true,
-            ..PUNCTUAL
+            ..NO_LATE_REQUESTS
         },
     );
 }
@@ -915,7 +930,7 @@ fn holes_are_filled_correctly_with_too_few_in_sync_replicas() {
                 holes: true,
                 shrinking_isr: true,
                 returning_leaders,
-                ..PUNCTUAL
+                ..NO_LATE_REQUESTS
             },
         );
     }
@@ -930,7 +945,7 @@ fn the_log_matches_the_source_after_delete_records_and_reelections() {
                 holes,
                 returning_leaders: true,
                 deletions: true,
-                ..PUNCTUAL
+                ..NO_LATE_REQUESTS
             },
         );
     }
@@ -943,7 +958,7 @@ fn late_requests_never_overfill_a_hole_undetected() {
         Faults {
             holes: true,
             late_after_election: false,
-            ..CALM
+            ..BASE_FAULTS
         },
     );
 }
@@ -954,7 +969,7 @@ fn the_log_matches_the_source_when_the_producer_expires() {
         "old records",
         Faults {
             old_records: true,
-            ..PUNCTUAL
+            ..NO_LATE_REQUESTS
         },
     );
 }
@@ -966,7 +981,7 @@ fn holes_are_filled_correctly_when_the_producer_expires() {
         Faults {
             old_records: true,
             holes: true,
-            ..PUNCTUAL
+            ..NO_LATE_REQUESTS
         },
     );
 }

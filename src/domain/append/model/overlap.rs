@@ -85,7 +85,7 @@ struct Request {
 
 impl Request {
     /// The request that continues `log`.
-    fn behind(log: &Log) -> Self {
+    fn continuing(log: &Log) -> Self {
         let entry = log.producer_entry();
         let last_sequence = entry.and_then(|entry| entry.last_sequence);
         Self {
@@ -124,10 +124,10 @@ impl Request {
 }
 
 /// A log with the first transaction, which is replicated. So every leader knows the producer.
-fn begun_log() -> Log {
+fn initial_log() -> Log {
     let mut log = Log::default();
     while log.end() < 2 {
-        assert!(Request::behind(&log).append_to(&mut log));
+        assert!(Request::continuing(&log).append_to(&mut log));
     }
     log.high_watermark = log.end();
     log
@@ -141,7 +141,7 @@ struct World {
     /// The request that the leader has not handled yet. No other one is sent meanwhile.
     undecided: Option<Request>,
     /// The writer sends nothing before it has resumed.
-    is_in_doubt: bool,
+    must_resume: bool,
     faults_left: Vec<Fault>,
 }
 
@@ -152,7 +152,7 @@ impl World {
         let next = source_at(log.end());
         let may_send = log.end() < SOURCE_END && (is_replicated || !self.waiting.includes(next));
 
-        let mut events = match (self.undecided, self.is_in_doubt) {
+        let mut events = match (self.undecided, self.must_resume) {
             (Some(_), true) => vec![Event::Handled, Event::Lost],
             (Some(_), false) => vec![Event::Handled],
             (None, true) if is_replicated => vec![Event::Resumed],
@@ -178,17 +178,17 @@ impl World {
 
     fn after(mut self, event: Event) -> Self {
         match event {
-            Event::Sent(_) => self.undecided = Some(Request::behind(&self.log)),
+            Event::Sent(_) => self.undecided = Some(Request::continuing(&self.log)),
             Event::Handled => {
                 let request = self.undecided.take().unwrap();
                 let lacks_replicas =
                     self.has_too_few_replicas && request.content == Content::Filler;
-                self.is_in_doubt |= lacks_replicas || !request.append_to(&mut self.log);
+                self.must_resume |= lacks_replicas || !request.append_to(&mut self.log);
             }
             Event::Lost => self.undecided = None,
             Event::ReplicatedTo(end) => self.log.high_watermark = end,
             Event::ReplicasReturn => self.has_too_few_replicas = false,
-            Event::Resumed => self.is_in_doubt = false,
+            Event::Resumed => self.must_resume = false,
             Event::Fault(fault, end) => self.inject(fault, end),
         }
         self
@@ -198,11 +198,11 @@ impl World {
         self.faults_left.retain(|left| *left != fault);
         match fault {
             Fault::TooFewReplicas => self.has_too_few_replicas = true,
-            Fault::ErrorAfterAppend | Fault::Kill => self.is_in_doubt = true,
+            Fault::ErrorAfterAppend | Fault::Kill => self.must_resume = true,
             Fault::Election | Fault::ReturningLeader => {
                 self.log.elect(log_end);
                 self.undecided.take_if(|_| fault == Fault::Election);
-                self.is_in_doubt = true;
+                self.must_resume = true;
             }
         }
     }
@@ -213,10 +213,10 @@ impl World {
 fn shortest_damage(waiting: Waiting, faults: &[Fault]) -> Option<Vec<Event>> {
     let first = World {
         waiting,
-        log: begun_log(),
+        log: initial_log(),
         has_too_few_replicas: false,
         undecided: None,
-        is_in_doubt: false,
+        must_resume: false,
         faults_left: faults.to_vec(),
     };
 
@@ -318,11 +318,11 @@ fn continuations(log: &Log) -> Vec<(Request, Log)> {
 /// So a writer that raises its epoch with each request is not safe either.
 #[test]
 fn no_epoch_or_sequence_lets_the_leader_notice_the_loss() {
-    let behind_filler = begun_log();
-    let mut behind_batch = begun_log();
-    assert!(Request::behind(&behind_batch).append_to(&mut behind_batch));
+    let after_filler = initial_log();
+    let mut after_batch = initial_log();
+    assert!(Request::continuing(&after_batch).append_to(&mut after_batch));
 
-    for log in [behind_filler, behind_batch] {
+    for log in [after_filler, after_batch] {
         let mut tried = 0;
         for (lost, longer) in continuations(&log) {
             for (late, _) in continuations(&longer) {

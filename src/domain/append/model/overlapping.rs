@@ -5,9 +5,10 @@
 use std::ops::Range;
 
 use super::{
-    Connection, Faults, PUNCTUAL, PendingResponse, Request, SCHEDULES_EACH, World, schedules,
+    Connection, Faults, NO_LATE_REQUESTS, PendingResponse, Request, SCHEDULES_EACH, World,
+    schedules,
 };
-use crate::append::unconfirmed::{TailFinding, judge_tail};
+use crate::append::unconfirmed::{TailFinding, check_tail};
 use crate::append::{Effect, OverlappedFill};
 use crate::types::{LeaderEpoch, ProducerEpoch};
 
@@ -91,7 +92,7 @@ impl World {
     /// does not count it as replicated.
     pub(super) fn is_unconfirmed(&self, offset: i64) -> bool {
         let is_named = matches!(
-            judge_tail(&self.log.newest_first()),
+            check_tail(&self.log.newest_first()),
             TailFinding::Unconfirmed(offsets) if offsets.first_offset <= offset
         );
         is_named
@@ -105,7 +106,7 @@ impl World {
 const OVERLAP: Faults = Faults {
     holes: true,
     overlap: true,
-    ..PUNCTUAL
+    ..NO_LATE_REQUESTS
 };
 
 #[test]

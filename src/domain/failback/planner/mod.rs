@@ -35,7 +35,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::direction::{Phase, Position, Positions};
+use super::direction::{MirrorPhase, Position, Positions};
 use super::snapshot::Site;
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
 use crate::migration::acls::ActiveTopics;
@@ -125,8 +125,8 @@ pub enum NoStandby {
 pub struct TopicPlan {
     pub direction: Direction,
     pub act: Act,
-    pub phase: Phase,
-    pub phase_of_pair: Phase,
+    pub phase: MirrorPhase,
+    pub phase_of_pair: MirrorPhase,
     /// The permission to fence the destination.
     pub fence: Result<Standby, NoStandby>,
     /// The permission to truncate or delete the destination topic.
@@ -158,8 +158,8 @@ impl TopicPlan {
     /// True if the plan's listings do not have the topic yet, or the end offsets of a new topic.
     fn awaits_listing(&self) -> bool {
         let is_new = self.direction == Direction::Open
-            && self.phase == Phase::New
-            && self.phase_of_pair == Phase::New;
+            && self.phase == MirrorPhase::New
+            && self.phase_of_pair == MirrorPhase::New;
         self.act == Act::Wait(WaitCause::NotAtSource)
             || (is_new && self.act == Act::Wait(WaitCause::LogUnread))
     }
@@ -447,8 +447,8 @@ impl Pair<'_> {
             return None;
         }
 
-        let is_recorded =
-            positions.ours.phase == Phase::Copying && positions.direction() == Direction::Source;
+        let is_recorded = positions.ours.phase == MirrorPhase::Copying
+            && positions.direction() == Direction::Source;
         if is_recorded && !positions.has_unaccepted_command() {
             return None;
         }
@@ -465,8 +465,8 @@ impl Pair<'_> {
 impl<'s> Topic<'s> {
     fn new(facts: &'s TopicFacts, new_topics: &Positions, snapshot: &Snapshot) -> Self {
         let positions = Positions::of_topic(new_topics.link, facts).overridden_by(new_topics);
-        let is_released =
-            positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
+        let is_released = positions.ours.phase == MirrorPhase::Copying
+            && facts.held_configs == HeldConfigs::Removed;
 
         // The lost records may have included a later command, so the remaining ones prove nothing.
         let lost_records_at = site_with_lost_records(facts, &positions, snapshot)
@@ -547,7 +547,7 @@ impl<'s> Topic<'s> {
         let Positions { ours, theirs, .. } = self.positions;
         let has_command = |position: Position| {
             position.own().is_some()
-                || (position.phase.has_turn() && position.phase != Phase::Copying)
+                || (position.phase.has_turn() && position.phase != MirrorPhase::Copying)
         };
         has_command(ours) || has_command(theirs) || self.facts.is_chosen
     }
@@ -616,8 +616,9 @@ impl<'s> Topic<'s> {
     /// that reason. An operator's `start` has a preview and a permit of its own.
     fn follows_failover(&self, act: Act) -> bool {
         let Positions { link, ours, theirs } = self.positions;
-        let is_copied = act == Act::Claim || (act == Act::Copy && ours.phase == Phase::Copying);
-        if !is_copied || self.facts.is_chosen || theirs.phase != Phase::Stopped {
+        let is_copied =
+            act == Act::Claim || (act == Act::Copy && ours.phase == MirrorPhase::Copying);
+        if !is_copied || self.facts.is_chosen || theirs.phase != MirrorPhase::Stopped {
             return false;
         }
 
@@ -643,7 +644,7 @@ impl<'s> Topic<'s> {
     /// the pair is recorded.
     fn needs_logs(&self, pair: &Pair<'_>) -> bool {
         let Positions { link, ours, theirs } = self.positions;
-        let is_new = |phase: Phase| !phase.has_turn() || phase == Phase::Adding;
+        let is_new = |phase: MirrorPhase| !phase.has_turn() || phase == MirrorPhase::Adding;
         let is_first_start = pair.new_topics.direction() == Direction::Open && !self.was_moved();
 
         link != Link::Unreadable && (is_first_start || (is_new(ours.phase) && is_new(theirs.phase)))
@@ -652,7 +653,7 @@ impl<'s> Topic<'s> {
     /// The permission to fence or to remove records. Each check proves a fact from the module
     /// comment.
     fn standby(&self, pair: &Pair<'_>) -> Result<Standby, NoStandby> {
-        if self.positions.ours.phase != Phase::Copying || self.recorded != Direction::Source {
+        if self.positions.ours.phase != MirrorPhase::Copying || self.recorded != Direction::Source {
             return Err(NoStandby::NotCopied);
         }
         if self.positions.link == Link::Unreadable
@@ -700,19 +701,22 @@ impl<'s> Topic<'s> {
         let destination = self.facts.destination.log;
 
         match ours.phase {
-            Phase::Copying if self.facts.held_configs == HeldConfigs::Removed => {
+            MirrorPhase::Copying if self.facts.held_configs == HeldConfigs::Removed => {
                 return Act::Release;
             }
             // Until the end of the reverse mirror's turn is visible, the topic would look like a
             // mirror loop, and its history would be outdated.
-            Phase::Copying if self.has_old_view() => return Act::Wait(WaitCause::OldView),
-            Phase::Copying | Phase::Stopping => return Act::Copy,
+            MirrorPhase::Copying if self.has_old_view() => return Act::Wait(WaitCause::OldView),
+            MirrorPhase::Copying | MirrorPhase::Stopping => return Act::Copy,
             // A stop adds a new topic without claiming it. That is safe only if the reverse mirror
             // has never had the topic, and clients have not written to the destination.
-            Phase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
+            MirrorPhase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
                 return self.copy_unless_written();
             }
-            Phase::Adding | Phase::New | Phase::LeftToClients | Phase::Stopped => {}
+            MirrorPhase::Adding
+            | MirrorPhase::New
+            | MirrorPhase::LeftToClients
+            | MirrorPhase::Stopped => {}
         }
 
         if self.recorded == Direction::Conflict {
@@ -737,7 +741,7 @@ impl<'s> Topic<'s> {
         let has_lost_turns = !ours.phase.has_turn()
             && self.facts.destination.stopped_before_deletion.is_some()
             && destination != Log::Absent;
-        if has_lost_turns || ours.phase == Phase::Adding {
+        if has_lost_turns || ours.phase == MirrorPhase::Adding {
             return Act::Wait(WaitCause::NoActiveCluster);
         }
 
@@ -752,7 +756,7 @@ impl<'s> Topic<'s> {
     /// a topic from being mirrored. So do records on the destination, because this site may have
     /// lost its command.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
-        if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
+        if self.positions.ours.phase == MirrorPhase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(WaitCause::NoActiveCluster)
         } else if self.positions.ours.phase.has_turn() || self.recorded == Direction::Destination {
             Act::Wait(WaitCause::ActiveHere)
@@ -777,7 +781,7 @@ impl<'s> Topic<'s> {
     /// failback.
     fn has_unrelated_source(&self) -> bool {
         let ours = self.positions.ours;
-        ours.phase == Phase::Stopped
+        ours.phase == MirrorPhase::Stopped
             && !self.positions.theirs.phase.has_turn()
             && self.facts.source.has_lost(ours.copied_from)
     }
@@ -877,7 +881,7 @@ impl<'s> Topic<'s> {
         let positions = &self.positions;
         let Positions { ours, theirs, .. } = positions;
 
-        let is_standby = ours.phase == Phase::Copying && self.recorded == Direction::Source;
+        let is_standby = ours.phase == MirrorPhase::Copying && self.recorded == Direction::Source;
         let new = if is_standby && positions.has_unaccepted_command() {
             let old = ours.commands.unwrap_or_default();
             Commands {
@@ -885,7 +889,10 @@ impl<'s> Topic<'s> {
                 was_held: old.was_held,
                 ..positions.as_standby(ours.turn)
             }
-        } else if theirs.phase == Phase::Copying && theirs.commands.is_none() && theirs.turn > 0 {
+        } else if theirs.phase == MirrorPhase::Copying
+            && theirs.commands.is_none()
+            && theirs.turn > 0
+        {
             // Version 0.3.0 does not store this site's command. It is still mirroring, so its next
             // stop is later than this command.
             let own = ours.own().filter(|own| own.later_turn.is_none())?;
@@ -933,7 +940,7 @@ fn site_with_lost_records(
             sites[*side].log,
             &[remaining.copied_from],
             sites[side.other()],
-        ) && remaining.has_outlived(positions[*side], snapshot.state_topics[*side])
+        ) && remaining.detects_lost_records_of(positions[*side], snapshot.state_topics[*side])
     })
 }
 

@@ -234,7 +234,10 @@ fn a_topic_from_a_source_without_topic_ids_still_counts_as_mirrored() {
         desired: DesiredState::Stopped,
         ..TopicValue::default()
     };
-    for (has_partitions, wanted) in [(false, Phase::LeftToClients), (true, Phase::Stopped)] {
+    for (has_partitions, wanted) in [
+        (false, MirrorPhase::LeftToClients),
+        (true, MirrorPhase::Stopped),
+    ] {
         let mut topic = facts(Some(stopped.clone()), None);
         topic.destination.has_partitions = has_partitions;
         assert_eq!(plan_topic(Link::Mutual, topic).phase, wanted);

@@ -30,7 +30,7 @@ impl From<HttpError> for TokenError {
             HttpError::Url { url } => Self::Url { url },
             HttpError::Connect(error) => Self::Connect(error),
             HttpError::Tls { endpoint, source } => Self::Tls { endpoint, source },
-            HttpError::Silent { endpoint, words } => Self::Http { endpoint, words },
+            HttpError::Unresponsive { endpoint, words } => Self::Http { endpoint, words },
         }
     }
 }

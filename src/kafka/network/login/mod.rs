@@ -271,9 +271,9 @@ impl Login {
     /// Describes where the secret comes from.
     fn secret_origin(&self) -> String {
         match &self.method {
-            Method::Kerberos(kerberos) => kerberos.kdcs_in_words(),
+            Method::Kerberos(kerberos) => kerberos.describe_kdcs(),
             Method::Secret(login) => match &login.secrets {
-                Secrets::Token(tokens) => tokens.origin_in_words(),
+                Secrets::Token(tokens) => tokens.describe_origin(),
                 Secrets::Stored(_) => "the file with the secret".to_owned(),
             },
         }
@@ -314,7 +314,7 @@ impl Login {
         };
         match &outcome {
             Ok(_) => self.held_up.note_success(),
-            Err(error) if error.is_unanswered() => {}
+            Err(error) if error.is_no_response() => {}
             Err(error) => note(chain(error).to_string()),
         }
         outcome

@@ -163,7 +163,7 @@ impl TokenSource {
     }
 
     /// Describes where the tokens come from, without any part of a URL that could contain a secret.
-    pub(super) fn origin_in_words(&self) -> String {
+    pub(super) fn describe_origin(&self) -> String {
         match &self.origin {
             TokenSupplier::Endpoint(endpoint) => {
                 let url = parse_url(&endpoint.client.token_url).unwrap_or_default();

@@ -83,7 +83,7 @@ impl GrantOptions {
             failback: is_for(GrantPurpose::Failback),
             switch: is_for(GrantPurpose::Switch),
             replay: is_for(GrantPurpose::Replay),
-            back_takes_over: other_site.is_some_and(|site| site.destination.takeover.is_some()),
+            failback_takes_over: other_site.is_some_and(|site| site.destination.takeover.is_some()),
         };
         let work = flags.work.iter().filter_map(ValueEnum::to_possible_value);
         let is_named = |side: &Side| flags.side == Some(side.to_string());

@@ -6,7 +6,7 @@
 mod flags;
 mod needed;
 mod observed;
-mod rights;
+mod permissions;
 mod table;
 
 use std::fmt;
@@ -27,9 +27,9 @@ use truemirror_kafka::cluster::tools::{Grantee, Tools, admin_file, quoted};
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::observed::allowed_operations;
-pub(super) use self::rights::{Kind, Rights};
+pub(super) use self::permissions::{Kind, Permissions};
 pub(super) use self::table::required;
-pub use self::table::{RIGHTS, Resource, Right, When};
+pub use self::table::{PERMISSIONS, Permission, Resource, When};
 use super::Sites;
 use crate::survey::{self, Connected};
 
@@ -58,7 +58,7 @@ pub(super) struct Script {
     pub(super) grantee: Option<Grantee>,
     /// The permissions that are known to be missing.
     #[serde(skip)]
-    pub(super) missing: Rights,
+    pub(super) missing: Permissions,
     /// The file of `--command-config`.
     command_config: Option<String>,
     commands: Vec<String>,
@@ -71,7 +71,7 @@ impl Script {
             options.principal.clone(),
             script_admin_file(&tools, options),
         );
-        let mut commands = account.rights.commands(&named);
+        let mut commands = account.permissions.commands(&named);
         commands.extend(grant_at_controllers(config, account, options));
 
         Self {
@@ -85,7 +85,7 @@ impl Script {
             cluster: account.cluster(),
             principal: named.own_principal(),
             shortcut: None,
-            missing: Rights::default(),
+            missing: Permissions::default(),
             command_config: named.admin_file().map(str::to_owned),
             commands,
         }
@@ -190,10 +190,10 @@ pub(super) async fn lacking(
         if !account.tools().has_iam()
             && let Some(connected) = connection(reached, &account)
         {
-            let missing = observed::missing(connected, &account.rights).await;
+            let missing = observed::missing(connected, &account.permissions).await;
             if !missing.is_empty() && observed::acl_support(connected).await == AclSupport::Acls {
                 if observed::default_access(connected).await == DefaultAccess::Open {
-                    account.rights = missing.clone();
+                    account.permissions = missing.clone();
                 }
                 scripts.push(Script {
                     missing,
@@ -248,13 +248,13 @@ pub struct Grants {
 }
 
 /// The note printed instead of a script for a cluster that uses IAM.
-fn policy_note(cluster: &str, rights: &[String]) -> String {
+fn policy_note(cluster: &str, permissions: &[String]) -> String {
     format!(
         "{cluster} uses IAM, so grant the permissions in a policy instead. Allow \
          kafka-cluster:Connect and the actions for these operations (see \
          docs/reference/permissions.md):\n  \
          {}",
-        rights.join("\n  ")
+        permissions.join("\n  ")
     )
 }
 
@@ -303,7 +303,7 @@ async fn reveal_all_topics(
     options: &GrantOptions,
     connected: Option<&Connected>,
 ) -> Vec<String> {
-    let on_topics = account.rights.of(Kind::Topic);
+    let on_topics = account.permissions.of(Kind::Topic);
     if on_topics.iter().any(|(scope, _)| **scope == Scope::All) {
         return Vec::new();
     }
@@ -314,15 +314,19 @@ async fn reveal_all_topics(
         None => false,
     };
     if is_closed {
-        account.rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+        account
+            .permissions
+            .add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
         return Vec::new();
     }
 
     let mut optional = Account {
         endpoint: account.endpoint,
-        rights: Rights::default(),
+        permissions: Permissions::default(),
     };
-    optional.rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+    optional
+        .permissions
+        .add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
 
     let purpose = "To let truemirror name the topics that it does not mirror, also run this, unless \
                    the cluster has allow.everyone.if.no.acl.found=true:";
@@ -338,21 +342,23 @@ async fn fit_to_cluster(connected: &Connected, account: &mut Account<'_>) -> Opt
     match observed::acl_support(connected).await {
         AclSupport::Acls => {}
         AclSupport::NoAuthorizer => {
-            account.rights = Rights::default();
+            account.permissions = Permissions::default();
             return Some(format!("{cluster} has no authorizer and needs no ACLs"));
         }
         AclSupport::NoApi => {
-            let rights = std::mem::take(&mut account.rights).in_words().join("\n  ");
+            let permissions = std::mem::take(&mut account.permissions)
+                .in_words()
+                .join("\n  ");
             return Some(format!(
                 "{cluster} does not support ACL requests, so grant these permissions with its \
-                 operator's tools:\n  {rights}"
+                 operator's tools:\n  {permissions}"
             ));
         }
     }
 
-    let missing = observed::missing(connected, &account.rights).await;
+    let missing = observed::missing(connected, &account.permissions).await;
     if observed::default_access(connected).await == DefaultAccess::Open {
-        account.rights = missing;
+        account.permissions = missing;
         return Some(format!(
             "{cluster} allows everyone to use a resource without ACLs, so only the missing \
              permissions are printed: further ACLs would lock out other clients"
@@ -395,7 +401,7 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
         }
         if let Some(connected) = connected {
             notes.extend(fit_to_cluster(connected, &mut account).await);
-            if account.rights.is_empty() {
+            if account.permissions.is_empty() {
                 continue;
             }
         }
@@ -406,7 +412,7 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
             continue;
         }
 
-        let spec = account.rights.strimzi_spec();
+        let spec = account.permissions.strimzi_spec();
         scripts.push(format!("---\n# For the KafkaUser on {cluster}\n{spec}"));
         if grant_at_controllers(config, &account, options).is_some() {
             notes.push(format!(

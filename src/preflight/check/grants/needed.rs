@@ -12,8 +12,8 @@ use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, res
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 
-use super::rights::{Kind, Rights};
-use super::table::{RIGHTS, Resource, When};
+use super::permissions::{Kind, Permissions};
+use super::table::{PERMISSIONS, Resource, When};
 
 /// The name of a rescue topic keeps at least this many characters of the original topic's name.
 const KEPT_IN_RESCUE_NAME: usize = 200;
@@ -42,13 +42,13 @@ pub(super) struct Extras {
     /// `truemirror replay`, to whichever cluster is active.
     pub(super) replay: bool,
     /// The other site of a pair has `[destination.takeover]`.
-    pub(super) back_takes_over: bool,
+    pub(super) failback_takes_over: bool,
 }
 
 /// truemirror's principal on one cluster, and the permissions that it needs there.
 pub(super) struct Account<'c> {
     pub(super) endpoint: Endpoint<'c>,
-    pub(super) rights: Rights,
+    pub(super) permissions: Permissions,
 }
 
 impl Account<'_> {
@@ -74,7 +74,7 @@ pub(super) fn needed<'c>(
     version_of: impl Fn(&[Address]) -> Version,
 ) -> Vec<Account<'c>> {
     let mut accounts = Vec::<Account<'c>>::new();
-    let mut at_destination = Rights::default();
+    let mut at_destination = Permissions::default();
 
     for mirror in &config.mirrors {
         let endpoint = Endpoint::source(config, mirror);
@@ -82,8 +82,8 @@ pub(super) fn needed<'c>(
             .iter()
             .position(|account| account.endpoint.has_same_login(endpoint));
         let mut at_source = match place {
-            Some(place) => accounts.remove(place).rights,
-            None => Rights::default(),
+            Some(place) => accounts.remove(place).permissions,
+            None => Permissions::default(),
         };
 
         let forth = Direction {
@@ -98,34 +98,34 @@ pub(super) fn needed<'c>(
             source_version: version_of(endpoint.servers),
             destination_version: version_of(&config.destination.bootstrap_servers),
         };
-        forth.add_rights(Side::Source, &mut at_source);
-        forth.add_rights(Side::Destination, &mut at_destination);
+        forth.add_permissions(Side::Source, &mut at_source);
+        forth.add_permissions(Side::Destination, &mut at_destination);
 
         if extras.failback {
             let back = Direction {
-                on_divergence: if extras.back_takes_over {
+                on_divergence: if extras.failback_takes_over {
                     OnDivergence::Truncate
                 } else {
                     OnDivergence::Recreate
                 },
-                takes_over: extras.back_takes_over,
+                takes_over: extras.failback_takes_over,
                 source_version: forth.destination_version,
                 destination_version: forth.source_version,
                 ..forth
             };
-            back.add_rights(Side::Source, &mut at_destination);
-            back.add_rights(Side::Destination, &mut at_source);
+            back.add_permissions(Side::Source, &mut at_destination);
+            back.add_permissions(Side::Destination, &mut at_source);
         }
 
         accounts.push(Account {
             endpoint,
-            rights: at_source,
+            permissions: at_source,
         });
     }
 
     accounts.push(Account {
         endpoint: Endpoint::destination(config),
-        rights: at_destination,
+        permissions: at_destination,
     });
     accounts
 }
@@ -143,10 +143,10 @@ struct Direction<'c> {
 }
 
 impl Direction<'_> {
-    fn add_rights(&self, side: Side, rights: &mut Rights) {
-        for right in RIGHTS.iter().filter(|right| self.needs(right.when)) {
+    fn add_permissions(&self, side: Side, permissions: &mut Permissions) {
+        for right in PERMISSIONS.iter().filter(|right| self.needs(right.when)) {
             let (kind, scopes) = self.resolve(right.on, side);
-            rights.add(kind, &scopes, right.at(side));
+            permissions.add(kind, &scopes, right.at(side));
         }
     }
 
@@ -215,7 +215,7 @@ impl Direction<'_> {
             Side::Destination => filter.prefix.text(),
         };
         let originals = Scope::of_all(&filter.include).into_iter();
-        originals.map(|scope| scope.behind(prefix)).collect()
+        originals.map(|scope| scope.with_prefix(prefix)).collect()
     }
 
     /// The groups whose offsets are copied.
@@ -250,7 +250,7 @@ mod tests {
         let of_account = |account: &Account<'_>| -> Vec<String> {
             let tools = Tools::example(account.endpoint.side);
             let start = tools.grant(&[], &[]) + " ";
-            let all = account.rights.commands(&tools).into_iter();
+            let all = account.permissions.commands(&tools).into_iter();
             all.map(|command| command.replace(&start, "")).collect()
         };
         let accounts = needed(&config, extras, |_| version);
@@ -431,12 +431,12 @@ mod tests {
 
     #[test]
     fn offset_sync_with_a_topic_prefix_needs_read_on_the_unprefixed_topics() {
-        let has_right = |groups: &str| {
+        let has_permission = |groups: &str| {
             let more = format!("include = [\"t\"]\nprefix = \"a.\"\n[mirror.groups]\n{groups}");
             let scripts = short(&more, Extras::default(), Version::Current);
             scripts[1].contains(&"Read --topic t".to_owned())
         };
-        assert!(has_right("sync = true") && !has_right("sync = false"));
+        assert!(has_permission("sync = true") && !has_permission("sync = false"));
     }
 
     #[test]

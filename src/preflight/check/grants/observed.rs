@@ -13,7 +13,7 @@ use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::admin::acls::AclSupport;
 use truemirror_kafka::admin::default_access::{AccessProbe, DefaultAccess};
 use truemirror_kafka::admin::permissions::{
-    ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
+    ALTER, DESCRIBE, Operation, READ, WRITE, accepts_markers_with_alter, allowed, lacks,
 };
 use truemirror_kafka::admin::{acls, describe_groups};
 use truemirror_kafka::consumer_groups::configs::knows_group_configs;
@@ -21,7 +21,7 @@ use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::needed::Version;
-use super::rights::{Kind, Rights};
+use super::permissions::{Kind, Permissions};
 use crate::survey::{Connected, SurveyError};
 
 /// The version of the oldest broker.
@@ -29,7 +29,7 @@ pub(super) fn version(connected: &Connected) -> Version {
     let of_broker = |connection: &Connection| {
         if knows_group_configs(connection) {
             Version::Current
-        } else if takes_markers_with_alter(connection) {
+        } else if accepts_markers_with_alter(connection) {
             Version::Before4
         } else {
             Version::Before3_8
@@ -103,11 +103,11 @@ pub(in crate::check) async fn allowed_operations(
 }
 
 /// The permissions that the cluster reports as missing.
-pub(super) async fn missing(connected: &Connected, rights: &Rights) -> Rights {
-    let mut missing = Rights::default();
-    find_on_topics(connected, &rights.of(Kind::Topic), &mut missing).await;
-    find_on_groups(connected, &rights.of(Kind::Group), &mut missing).await;
-    find_on_cluster(connected, &rights.of(Kind::Cluster), &mut missing).await;
+pub(super) async fn missing(connected: &Connected, permissions: &Permissions) -> Permissions {
+    let mut missing = Permissions::default();
+    find_on_topics(connected, &permissions.of(Kind::Topic), &mut missing).await;
+    find_on_groups(connected, &permissions.of(Kind::Group), &mut missing).await;
+    find_on_cluster(connected, &permissions.of(Kind::Cluster), &mut missing).await;
     missing
 }
 
@@ -125,7 +125,7 @@ fn lacking(bits: i32, operations: &[Operation]) -> Vec<Operation> {
         .collect()
 }
 
-async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
+async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mut Permissions) {
     let Ok(connection) = connected.any().await else {
         return;
     };
@@ -134,36 +134,36 @@ async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mu
         .iter()
         .map(|name| connected.cluster.view().prefix().copy(name))
         .collect();
-    let rights = allowed_operations(connected, Kind::Topic, &names).await;
-    let mut rights = rights.unwrap_or_default();
+    let permissions = allowed_operations(connected, Kind::Topic, &names).await;
+    let mut permissions = permissions.unwrap_or_default();
 
     // A write fence (a Deny ACL) masks Write, and no grant can override it.
-    if rights.values().any(|bits| lacks(*bits, WRITE)) {
+    if permissions.values().any(|bits| lacks(*bits, WRITE)) {
         let like = rule(&"".into());
         let fences = acls::describe_acls_like(&connection, &like, true, connected.time_limit).await;
         for fence in fences.unwrap_or_default() {
-            if let Some(bits) = rights.get_mut(&fence.resource_name) {
+            if let Some(bits) = permissions.get_mut(&fence.resource_name) {
                 *bits |= 1_i32 << WRITE.code;
             }
         }
     }
 
     for (name, (scope, operations)) in names.iter().zip(needed) {
-        if let Some(bits) = rights.get(name) {
+        if let Some(bits) = permissions.get(name) {
             missing.add(Kind::Topic, from_ref(*scope), &lacking(*bits, operations));
         }
     }
 }
 
 /// Looks only at Read and Describe, because older brokers do not report the other operations.
-async fn find_on_groups(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
+async fn find_on_groups(connected: &Connected, needed: &Needed<'_>, missing: &mut Permissions) {
     if needed.is_empty() {
         return;
     }
 
     let names = examples(needed);
-    let rights = allowed_operations(connected, Kind::Group, &names).await;
-    let rights = rights.unwrap_or_default();
+    let permissions = allowed_operations(connected, Kind::Group, &names).await;
+    let permissions = permissions.unwrap_or_default();
 
     for (name, (scope, operations)) in names.iter().zip(needed) {
         // Read implies Describe.
@@ -172,20 +172,23 @@ async fn find_on_groups(connected: &Connected, needed: &Needed<'_>, missing: &mu
         } else {
             DESCRIBE
         };
-        if rights.get(name).is_some_and(|bits| lacks(*bits, operation)) {
+        if permissions
+            .get(name)
+            .is_some_and(|bits| lacks(*bits, operation))
+        {
             missing.add(Kind::Group, from_ref(*scope), &[operation]);
         }
     }
 }
 
-async fn find_on_cluster(connected: &Connected, needed: &Needed<'_>, missing: &mut Rights) {
+async fn find_on_cluster(connected: &Connected, needed: &Needed<'_>, missing: &mut Permissions) {
     let Some((scope, operations)) = needed.first() else {
         return;
     };
 
     // Brokers show the operations only to a principal with Describe, which Alter implies.
     let needs_describe = operations.contains(&DESCRIBE) || operations.contains(&ALTER);
-    if let Ok(bits) = connected.rights().await
+    if let Ok(bits) = connected.permissions().await
         && (needs_describe || !lacks(bits, DESCRIBE))
     {
         missing.add(Kind::Cluster, from_ref(*scope), &lacking(bits, operations));

@@ -11,14 +11,14 @@ use truemirror_kafka::admin::permissions::{
 
 /// The operations that a mirror needs on a resource, on each of its clusters.
 #[derive(Clone, Copy, Debug)]
-pub struct Right {
+pub struct Permission {
     pub when: When,
     pub on: Resource,
     pub source: &'static [Operation],
     pub destination: &'static [Operation],
 }
 
-impl Right {
+impl Permission {
     pub(in crate::check) const fn at(&self, side: Side) -> &'static [Operation] {
         match side {
             Side::Source => self.source,
@@ -29,7 +29,7 @@ impl Right {
 
 /// The operations of one cell of the table.
 pub(in crate::check) fn required(when: When, on: Resource, side: Side) -> Vec<Operation> {
-    let rows = RIGHTS
+    let rows = PERMISSIONS
         .iter()
         .filter(|right| right.when == when && right.on == on);
     rows.flat_map(|right| right.at(side)).copied().collect()
@@ -96,8 +96,8 @@ pub enum Resource {
 const OWN_TOPIC: &[Operation] = &[CREATE, WRITE, READ, DESCRIBE];
 
 /// A mirror needs all rows that apply to it.
-pub const RIGHTS: &[Right] = &[
-    Right {
+pub const PERMISSIONS: &[Permission] = &[
+    Permission {
         when: When::Always,
         on: Resource::Topics,
         source: ORIGINAL,
@@ -105,19 +105,19 @@ pub const RIGHTS: &[Right] = &[
     },
     // The source may also be a destination, now or after a failback. Without this permission, its
     // state topic is invisible.
-    Right {
+    Permission {
         when: When::Always,
         on: Resource::StateTopic,
         source: &[READ, DESCRIBE],
         destination: &[CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS],
     },
-    Right {
+    Permission {
         when: When::Always,
         on: Resource::OwnGroup,
         source: &[],
         destination: &[READ],
     },
-    Right {
+    Permission {
         when: When::Always,
         on: Resource::Groups,
         source: &[DESCRIBE],
@@ -125,44 +125,44 @@ pub const RIGHTS: &[Right] = &[
     },
     // Describe shows the ACLs and the SCRAM users of applications. DescribeConfigs shows
     // allow.everyone.if.no.acl.found, on which the meaning of these ACLs depends.
-    Right {
+    Permission {
         when: When::Always,
         on: Resource::Cluster,
         source: &[DESCRIBE, DESCRIBE_CONFIGS],
         destination: &[DESCRIBE_CONFIGS],
     },
-    Right {
+    Permission {
         when: When::Markers,
         on: Resource::Cluster,
         source: &[],
         destination: &[ALTER],
     },
     // Brokers show ClusterAction only to a principal with Describe, which Alter implies.
-    Right {
+    Permission {
         when: When::OldMarkers,
         on: Resource::Cluster,
         source: &[],
         destination: &[DESCRIBE, CLUSTER_ACTION],
     },
-    Right {
+    Permission {
         when: When::SourceGroupConfigs,
         on: Resource::Groups,
         source: &[DESCRIBE_CONFIGS],
         destination: &[],
     },
-    Right {
+    Permission {
         when: When::GroupConfigs,
         on: Resource::Groups,
         source: &[],
         destination: &[ALTER_CONFIGS, DESCRIBE_CONFIGS],
     },
-    Right {
+    Permission {
         when: When::Acls,
         on: Resource::Cluster,
         source: &[],
         destination: &[ALTER],
     },
-    Right {
+    Permission {
         when: When::Quotas,
         on: Resource::Cluster,
         source: &[DESCRIBE_CONFIGS],
@@ -171,14 +171,14 @@ pub const RIGHTS: &[Right] = &[
     // Syncing an offset from a mirrored topic on the source back to the original topic needs Read
     // on the original. The other direction has its own configuration, usually with the same
     // patterns.
-    Right {
+    Permission {
         when: When::CarriedCommits,
         on: Resource::Originals,
         source: &[],
         destination: &[READ],
     },
     // A pair removes the synced offsets of a deleted group.
-    Right {
+    Permission {
         when: When::Pair,
         on: Resource::Groups,
         source: &[],
@@ -186,14 +186,14 @@ pub const RIGHTS: &[Right] = &[
     },
     // Only InitProducerId shows the source's producer IDs. Alter is for the read fence and
     // elections.
-    Right {
+    Permission {
         when: When::SharedAddress,
         on: Resource::Cluster,
         source: &[IDEMPOTENT_WRITE],
         destination: &[ALTER],
     },
     // After a repair truemirror moves every group that would skip records.
-    Right {
+    Permission {
         when: When::Repair,
         on: Resource::AllGroups,
         source: &[],
@@ -201,40 +201,40 @@ pub const RIGHTS: &[Right] = &[
     },
     // A repair waits for open transactions, and a coordinator lists only the transactional ids on
     // which truemirror has Describe.
-    Right {
+    Permission {
         when: When::Repair,
         on: Resource::AllTransactionalIds,
         source: &[],
         destination: &[DESCRIBE],
     },
-    Right {
+    Permission {
         when: When::Rescue,
         on: Resource::RescueTopics,
         source: &[],
         destination: OWN_TOPIC,
     },
     // Before deleting a topic, truemirror validates its replacement under such a name.
-    Right {
+    Permission {
         when: When::Recreation,
         on: Resource::RescueTopics,
         source: &[],
         destination: &[CREATE],
     },
     // The old records of a recreated topic go to a rescue topic, which expires.
-    Right {
+    Permission {
         when: When::KeepDeleted,
         on: Resource::RescueTopics,
         source: &[],
         destination: &[CREATE, WRITE, READ, DELETE, DESCRIBE],
     },
     // The copy of a deleted topic is kept while any group uses it.
-    Right {
+    Permission {
         when: When::KeepDeleted,
         on: Resource::AllGroups,
         source: &[],
         destination: &[DESCRIBE],
     },
-    Right {
+    Permission {
         when: When::Takeover,
         on: Resource::Cluster,
         source: &[],
@@ -242,7 +242,7 @@ pub const RIGHTS: &[Right] = &[
     },
     // The controller can place a new partition of any topic on truemirror, which must see it to
     // move it away.
-    Right {
+    Permission {
         when: When::Takeover,
         on: Resource::AllTopics,
         source: &[],
@@ -250,57 +250,57 @@ pub const RIGHTS: &[Right] = &[
     },
     // A switch sets the write fence and raises leader epochs through elections. The failback
     // replaces the ACLs.
-    Right {
+    Permission {
         when: When::Switch,
         on: Resource::Cluster,
         source: &[ALTER],
         destination: &[ALTER],
     },
     // A switch waits for the transactions that have no record yet.
-    Right {
+    Permission {
         when: When::Switch,
         on: Resource::AllTransactionalIds,
         source: &[DESCRIBE],
         destination: &[],
     },
-    Right {
+    Permission {
         when: When::Replay,
         on: Resource::Topics,
         source: &[WRITE],
         destination: &[],
     },
     // Rescue topics may be left from a time when the policy was different.
-    Right {
+    Permission {
         when: When::Replay,
         on: Resource::RescueTopics,
         source: &[],
         destination: &[READ, DESCRIBE],
     },
-    Right {
+    Permission {
         when: When::Replay,
         on: Resource::ReplayJournal,
         source: OWN_TOPIC,
         destination: OWN_TOPIC,
     },
-    Right {
+    Permission {
         when: When::Replay,
         on: Resource::ReplayIds,
         source: &[WRITE],
         destination: &[WRITE],
     },
-    Right {
+    Permission {
         when: When::Drill,
         on: Resource::DrillTopics,
         source: &[CREATE, WRITE, READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS],
         destination: COPY,
     },
-    Right {
+    Permission {
         when: When::Drill,
         on: Resource::DrillGroups,
         source: &[],
         destination: &[READ],
     },
-    Right {
+    Permission {
         when: When::DrillCommits,
         on: Resource::DrillGroups,
         source: &[READ],

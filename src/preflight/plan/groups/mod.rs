@@ -83,7 +83,7 @@ async fn inheriting_topics(
     let mirror = clusters.mirror.name.as_str().into();
     continued.retain(|topic| {
         let known = clusters.states.topic(&mirror, topic);
-        known.is_none_or(|known| known.was_with_clients())
+        known.is_none_or(|known| known.belongs_to_clients())
     });
     if !clusters.mirror.groups.sync || continued.is_empty() {
         return BTreeMap::new();

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{OffsetVerdict, offset_verdict};
 use truemirror_domain::state_topic::group_records::{
-    GroupRecords, OffsetsByPartition, all_commits, inherited_topics, keep_lower, own_commits,
+    GroupRecords, OffsetsByPartition, all_recorded_offsets, inherited_topics, keep_lower,
+    own_offsets,
 };
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::listing::{
@@ -47,7 +48,7 @@ struct DestinationGroup {
 }
 
 /// What is known about the committed offsets on the destination.
-struct Commits {
+struct DestinationOffsets {
     /// The name of the destination.
     cluster: String,
     records: GroupRecords,
@@ -55,18 +56,18 @@ struct Commits {
     logs: Logs,
 }
 
-impl Commits {
+impl DestinationOffsets {
     /// True if `run` may rewind this committed offset.
     fn may_lower(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
-        let own = own_commits(&self.records, &name.topic, group);
+        let own = own_offsets(&self.records, &name.topic, group);
         self.inherited.contains_key(&name.topic)
             || own.is_some_and(|own| own.has(name.partition, offset))
     }
 
     /// True if `run` would rewind the group from this offset, because the records before it are
     /// gone.
-    fn goes_back(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
-        let own = own_commits(&self.records, &name.topic, group);
+    fn is_rewound(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
+        let own = own_offsets(&self.records, &name.topic, group);
         let cuts = self.inherited.get(&name.topic);
         let ends = [
             own.and_then(|own| own.limits.get(&name.partition)),
@@ -97,8 +98,8 @@ pub(super) async fn rows(
     for (topic, ends) in inherited_topics(&records) {
         keep_lower(inherited.entry(topic).or_default(), &ends);
     }
-    let any_goes_back =
-        !inherited.is_empty() || all_commits(&records).any(|(.., own)| !own.limits.is_empty());
+    let any_goes_back = !inherited.is_empty()
+        || all_recorded_offsets(&records).any(|(.., own)| !own.limits.is_empty());
     if groups.is_empty() && !any_goes_back {
         return rows;
     }
@@ -137,9 +138,9 @@ pub(super) async fn rows(
 
     let copies = existing_copies(clusters, &groups, &destination_groups, &inherited, deleted);
     let destination = clusters.destination;
-    let (logs, silent_leaders) =
+    let (logs, unresponsive_leaders) =
         logs(&destination.cluster, copies.clone(), destination.time_limit).await;
-    for (leader, error) in silent_leaders {
+    for (leader, error) in unresponsive_leaders {
         let message = format!(
             "end offsets on broker {leader} of {}: {}",
             clusters.destination.name(),
@@ -159,7 +160,7 @@ pub(super) async fn rows(
         }
     }
 
-    let commits = Commits {
+    let consumer_offsets = DestinationOffsets {
         cluster: destination.name().to_owned(),
         records,
         inherited,
@@ -167,7 +168,13 @@ pub(super) async fn rows(
     };
     rows.extend(groups.iter().filter_map(|(group, offsets)| {
         let destination = destination_groups.get(group);
-        group_row(&clusters.mirror.name, group, offsets, destination, &commits)
+        group_row(
+            &clusters.mirror.name,
+            group,
+            offsets,
+            destination,
+            &consumer_offsets,
+        )
     }));
     rows
 }
@@ -307,10 +314,10 @@ fn group_row(
     group: &Arc<str>,
     source: &Offsets,
     destination: Option<&DestinationGroup>,
-    commits: &Commits,
+    consumer_offsets: &DestinationOffsets,
 ) -> Option<Row> {
     let row = |action| Row::new(mirror, WHAT, &**group, action);
-    let cluster = &commits.cluster;
+    let cluster = &consumer_offsets.cluster;
     let no_offsets = Offsets::new();
     let offsets = match destination.map(|group| &group.offsets) {
         Some(Ok(offsets)) => offsets,
@@ -322,19 +329,19 @@ fn group_row(
 
     let going_back = offsets
         .iter()
-        .filter(|(name, commit)| commits.goes_back(group, name, commit.offset));
+        .filter(|(name, commit)| consumer_offsets.is_rewound(group, name, commit.offset));
     let going_back: BTreeSet<&TopicPartition> = going_back.map(|(name, _)| name).collect();
 
     let mut committed = going_back.len();
     let mut limited = 0_usize;
     let mut ahead = 0_usize;
     for (name, at_source) in source.iter().filter(|(name, _)| !going_back.contains(name)) {
-        let copy = commits.logs.get(name).cloned();
+        let copy = consumer_offsets.logs.get(name).cloned();
         let log = copy.unwrap_or(at_source.offset..=at_source.offset);
         let present = offsets.get(name);
         let present_offset = present.map(|present| present.offset);
-        let own_offset =
-            present_offset.filter(|present_offset| commits.may_lower(group, name, *present_offset));
+        let own_offset = present_offset
+            .filter(|present_offset| consumer_offsets.may_lower(group, name, *present_offset));
         match offset_verdict(at_source.offset, present_offset, own_offset, &log) {
             OffsetVerdict::Commit { exact, .. } => {
                 committed += 1;
@@ -409,7 +416,7 @@ mod tests {
         let logs: Logs = (0..2)
             .map(|partition| (TopicPartition::new("t", partition), 0..=100))
             .collect();
-        let commits = Commits {
+        let consumer_offsets = DestinationOffsets {
             cluster: "the destination".to_owned(),
             records: GroupRecords::new(),
             inherited: BTreeMap::new(),
@@ -452,7 +459,13 @@ mod tests {
                 has_members: state == "Stable",
                 offsets: Ok(offsets(here)),
             });
-            let row = group_row("m", &"g".into(), &offsets(source), here.as_ref(), &commits);
+            let row = group_row(
+                "m",
+                &"g".into(),
+                &offsets(source),
+                here.as_ref(),
+                &consumer_offsets,
+            );
             let shown = row.map_or_else(String::new, |row| {
                 let to = row.to.unwrap_or_default();
                 format!("{} {to} {}", row.action, row.remark)

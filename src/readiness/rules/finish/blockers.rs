@@ -28,7 +28,7 @@ const REPEAT: &str =
 /// A blocker about these topics, unless there are none.
 fn blocker(code: Code, topics: &[Arc<str>], fact: &str, remedy: &str) -> Option<Finding> {
     let text = format!("{}: {fact}", in_words(topics));
-    (!topics.is_empty()).then(|| Finding::new(Severity::Obstacle, code, text, remedy).about(topics))
+    (!topics.is_empty()).then(|| Finding::new(Severity::Blocker, code, text, remedy).about(topics))
 }
 
 pub(super) fn unknown_topics(scope: &FinishScope, finished: &Finished) -> Option<Finding> {
@@ -76,7 +76,7 @@ fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     let Some(members) = site.members.value() else {
         let text = format!("the truemirror version at {} is unknown", site.name());
         return Some(Finding::new(
-            Severity::Obstacle,
+            Severity::Blocker,
             Code::NotChecked,
             text,
             REPEAT,
@@ -92,7 +92,7 @@ fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
         older.version
     );
     Some(Finding::new(
-        Severity::Obstacle,
+        Severity::Blocker,
         Code::OlderVersion,
         text,
         "upgrade all processes first",

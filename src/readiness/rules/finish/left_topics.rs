@@ -38,7 +38,7 @@ pub(crate) fn left_topic_warnings(facts: &MirrorFacts<'_>, finished: &Finished) 
         let remedy =
             format!("if an application needs them on {new_name}, {step} before you finish");
         (!topics.is_empty()).then(|| {
-            Finding::new(Severity::Task, Code::TopicsLeftBehind, text, remedy).about(topics)
+            Finding::new(Severity::ActionNeeded, Code::TopicsLeftBehind, text, remedy).about(topics)
         })
     };
 

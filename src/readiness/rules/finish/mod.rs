@@ -55,8 +55,7 @@ pub(crate) fn finish_report(
         own.retain(|own| {
             own.is(Code::NotChecked) || report.blockers.iter().all(|known| known.code != own.code)
         });
-        let (blockers, warnings): (Vec<_>, Vec<_>) =
-            own.into_iter().partition(Finding::is_obstacle);
+        let (blockers, warnings): (Vec<_>, Vec<_>) = own.into_iter().partition(Finding::is_blocker);
         report.blockers.extend(blockers);
         report.warnings.extend(warnings);
     } else if report.pending_sites.is_empty() {
@@ -88,8 +87,8 @@ fn sort_findings(
         match effect_on_finish(facts, &finding) {
             InFinish::Blocks => report.blockers.push(finding),
             InFinish::BlocksPair if facts.pairing.is_some() => report.blockers.push(finding),
-            InFinish::WarnsOfTask if finding.severity == Severity::Note => {}
-            InFinish::BlocksPair | InFinish::WarnsOfTask | InFinish::Warns => {
+            InFinish::WarnsIfActionNeeded if finding.severity == Severity::Note => {}
+            InFinish::BlocksPair | InFinish::WarnsIfActionNeeded | InFinish::Warns => {
                 report.warnings.push(finding)
             }
             InFinish::Omitted => {}

@@ -70,7 +70,7 @@ pub(crate) fn old_log_findings(facts: &MirrorFacts<'_>, due: &Finished) -> Vec<F
         let remedy =
             "wait a minute, resolve any issues reported by truemirror status, and try again";
         findings.push(
-            Finding::new(Severity::Obstacle, Code::WritesAfterStop, text, remedy).about(watched),
+            Finding::new(Severity::Blocker, Code::WritesAfterStop, text, remedy).about(watched),
         );
     }
 
@@ -82,7 +82,8 @@ pub(crate) fn old_log_findings(facts: &MirrorFacts<'_>, due: &Finished) -> Vec<F
         );
         let remedy = format!("make sure that no application needs them before you delete {old}");
         findings.push(
-            Finding::new(Severity::Task, Code::WritesAfterStop, text, remedy).about(unwatched),
+            Finding::new(Severity::ActionNeeded, Code::WritesAfterStop, text, remedy)
+                .about(unwatched),
         );
     }
     findings
@@ -109,7 +110,7 @@ fn unread_finding(facts: &MirrorFacts<'_>, due: &Finished) -> Option<Finding> {
         facts.mirror,
         topics.join(",")
     );
-    Some(Finding::new(Severity::Obstacle, Code::NotChecked, text, remedy).about(topics))
+    Some(Finding::new(Severity::Blocker, Code::NotChecked, text, remedy).about(topics))
 }
 
 fn watch_of(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Option<SourceWatch> {

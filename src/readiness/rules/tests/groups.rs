@@ -7,7 +7,7 @@ use truemirror_config::Scope;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side::{Destination, Source};
 use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
-use truemirror_domain::state_topic::group_records::{GroupValue, OwnCommits, commits_key};
+use truemirror_domain::state_topic::group_records::{GroupValue, OwnCommits, group_offsets_key};
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{StateKey, StateValue};
@@ -19,10 +19,10 @@ use crate::rules::last_look::last_look;
 use crate::rules::late_groups::late_group_findings;
 use crate::rules::unchecked::Unchecked;
 
-fn record_commits(scene: &mut Scene, own: OwnCommits) {
+fn record_offsets(scene: &mut Scene, own: OwnCommits) {
     let key = StateKey::Group {
         mirror: "m".into(),
-        key: commits_key(&"orders".into(), &"billing".into()),
+        key: group_offsets_key(&"orders".into(), &"billing".into()),
     };
     scene
         .records
@@ -60,7 +60,7 @@ fn a_group_is_ready_only_if_it_would_resume_at_its_committed_offset() {
             "a reset that the sync will follow",
             |scene| {
                 scene.commit(Source, "orders", 10);
-                record_commits(
+                record_offsets(
                     scene,
                     OwnCommits {
                         offsets: [(0, 40)].into(),
@@ -89,7 +89,7 @@ fn a_group_is_ready_only_if_it_would_resume_at_its_committed_offset() {
         (
             "a repair has deleted the offsets",
             |scene| {
-                record_commits(
+                record_offsets(
                     scene,
                     OwnCommits {
                         limits: [(0, 40)].into(),

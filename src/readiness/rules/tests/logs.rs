@@ -349,7 +349,7 @@ fn rescued_records_need_action_until_they_are_known_to_be_replayed() {
                         partitions: 1,
                         saved: BTreeMap::new(),
                         bytes: 1,
-                        obstacle: Some("too large".into()),
+                        blocker: Some("too large".into()),
                         fate: Fate::Undecided,
                     }),
                 );

@@ -36,7 +36,7 @@ fn raise_limit(scene: &mut Scene, in_force: Result<i64, Unread>) {
 }
 
 fn stop_with_unconfirmed_offsets(scene: &mut Scene) {
-    let mut stopped = StoppedPartition::at(90, Ending::SourceSilent);
+    let mut stopped = StoppedPartition::at(90, Ending::SourceUnresponsive);
     stopped.unconfirmed = Some(UnconfirmedOffsets {
         first_offset: 90,
         end_offset: 100,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::connector::{Connector, Role};
 use super::reasons::{is_security_of_cluster, reason};
-use crate::init::notes::{Notes, Weight};
+use crate::init::notes::{Importance, Notes};
 
 const BOTH_CONNECTORS: &str = "add it with another --from, or put both in one JSON or YAML file";
 
@@ -205,8 +205,8 @@ fn add_group_keys(
         } else if is_equal != Some(true) || joined.is_disputed {
             let reason = reason(&name, Some(&joined.value));
             match reason.weight {
-                Weight::Harmless => notes.mention(&name, reason.text),
-                Weight::Warning => notes.warn(
+                Importance::Harmless => notes.mention(&name, reason.text),
+                Importance::Warning => notes.warn(
                     &name,
                     "the MirrorCheckpointConnector has its own value, but that of the \
                      MirrorSourceConnector is used",

@@ -53,7 +53,7 @@ impl File {
 
     /// For properties converted from connectors, whose line numbers match none of the operator's
     /// files.
-    pub(super) fn of_connectors(properties: &Properties, disputed: &BTreeSet<String>) -> Self {
+    pub(super) fn from_connectors(properties: &Properties, disputed: &BTreeSet<String>) -> Self {
         let mut file = Self::new(properties);
         for entry in file.0.values_mut() {
             entry.line = None;

@@ -187,13 +187,13 @@ impl<'f> FlowKeys<'f> {
     /// The topics of MirrorMaker 2 itself, and its copies of the target's topics.
     fn never_mirrored(&self, aliases: &[&'f str], naming: &Naming) -> Result<Vec<String>, String> {
         let mut target_aliases = vec![self.word("target.cluster.alias", self.target)?];
-        let way_back = Self {
+        let reverse_mirror = Self {
             file: self.file,
             source: self.target,
             target: self.source,
         };
-        if way_back.flag("enabled")? == Some(true) {
-            append_new(&mut target_aliases, [way_back.source_alias()?]);
+        if reverse_mirror.flag("enabled")? == Some(true) {
+            append_new(&mut target_aliases, [reverse_mirror.source_alias()?]);
         }
         target_aliases.retain(|alias| !alias.is_empty());
 

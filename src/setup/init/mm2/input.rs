@@ -11,7 +11,7 @@ use truemirror_config::{Properties, decode, read_limited, refuse_pipe};
 use super::converted::Converted;
 use super::documents::Found;
 use super::file::File;
-use super::left_out::{DAMAGED, MEND_LINE, is_plausible_key};
+use super::left_out::{DAMAGED, FIX_LINE, is_plausible_key};
 use super::strimzi::Login;
 use super::{json, yaml};
 use crate::init::arguments::InitArgs;
@@ -93,7 +93,7 @@ fn join(found: Found, notes: &mut Notes) -> Result<Input, String> {
     }
 
     Ok(Input {
-        file: File::of_connectors(&properties, &converted.disputed),
+        file: File::from_connectors(&properties, &converted.disputed),
         converted: Some(text),
         logins: logins.into_values().collect(),
     })
@@ -170,7 +170,7 @@ fn content_of_properties(
         if is_plausible_key(key) {
             config.insert(key.to_owned(), value.into());
         } else if let Some(line) = properties.line_of(key) {
-            notes.warn(&format!("{} {DAMAGED}", place(line)), MEND_LINE);
+            notes.warn(&format!("{} {DAMAGED}", place(line)), FIX_LINE);
         }
     }
     Ok(Content::Documents(vec![config.into()]))

@@ -10,7 +10,7 @@ const LONGEST_WORD: usize = 30;
 
 /// The text of such a line can be a part of a secret, so only its number is named.
 pub(super) const DAMAGED: &str = "is not a Kafka setting";
-pub(super) const MEND_LINE: &str = "correct it, or end the previous line with a backslash";
+pub(super) const FIX_LINE: &str = "correct it, or end the previous line with a backslash";
 
 /// The clusters of the file, and their roles in the configuration.
 pub(super) struct Roles<'a> {
@@ -23,7 +23,7 @@ pub(super) struct Roles<'a> {
 /// The part of the file to which a key belongs, by its flow or alias.
 enum Scope {
     Imported,
-    WayBack,
+    Failback,
     Elsewhere,
 }
 
@@ -34,7 +34,7 @@ pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {
         if let Some(line) = entry.line
             && !is_plausible_key(name)
         {
-            notes.warn(&format!("line {line} {DAMAGED}"), MEND_LINE);
+            notes.warn(&format!("line {line} {DAMAGED}"), FIX_LINE);
             continue;
         }
 
@@ -42,7 +42,7 @@ pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {
         match scope {
             _ if entry.usage() == Usage::Overridden => notes.mention(key, OVERRIDDEN),
             Scope::Imported => notes.add(reason.weight, key, reason.text),
-            Scope::WayBack => notes.add(
+            Scope::Failback => notes.add(
                 reason.weight,
                 key,
                 "ignored, because both directions of a pair use the same settings",
@@ -79,27 +79,27 @@ impl Roles<'_> {
     /// The scope of a key, and the key without its flow or alias.
     fn scoped<'k>(&self, key: &'k str) -> (Scope, &'k str) {
         // An alias can begin with another alias.
-        let behind_alias = |text: &'k str, mark: &str| {
+        let after_alias = |text: &'k str, mark: &str| {
             let aliases = self.aliases.iter();
             aliases
                 .filter_map(|alias| Some((*alias, text.strip_prefix(*alias)?.strip_prefix(mark)?)))
                 .max_by_key(|(alias, _)| alias.len())
         };
 
-        if let Some((from, rest)) = behind_alias(key, "->")
-            && let Some((to, name)) = behind_alias(rest, ".")
+        if let Some((from, rest)) = after_alias(key, "->")
+            && let Some((to, name)) = after_alias(rest, ".")
         {
             let scope = if self.sources.contains(&from) && to == self.target {
                 Scope::Imported
             } else if self.is_pair && self.sources.contains(&to) && from == self.target {
-                Scope::WayBack
+                Scope::Failback
             } else {
                 Scope::Elsewhere
             };
             return (scope, name);
         }
 
-        match behind_alias(key, ".") {
+        match after_alias(key, ".") {
             Some((alias, name)) if alias == self.target || self.sources.contains(&alias) => {
                 (Scope::Imported, name)
             }

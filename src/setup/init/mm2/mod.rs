@@ -19,12 +19,12 @@ mod yaml;
 use self::cluster::Cluster;
 use self::file::{Entry, File, Usage, items};
 use self::flow::{Flow, FlowKeys};
-use self::left_out::{DAMAGED, MEND_LINE, Roles, is_plausible_key};
+use self::left_out::{DAMAGED, FIX_LINE, Roles, is_plausible_key};
 use super::arguments::InitArgs;
 use super::notes::Notes;
 
 /// The maximum number of cluster aliases. Every ordered pair of them is checked for a flow.
-const MOST_CLUSTERS: usize = 500;
+const MAX_CLUSTERS: usize = 500;
 
 /// The flows to one cluster.
 #[derive(Debug)]
@@ -97,8 +97,8 @@ fn aliases(file: &File) -> Result<Vec<&str>, String> {
              properties file, use --source-security properties_file=FILE"
                 .to_owned(),
         ),
-        1..=MOST_CLUSTERS => Ok(aliases),
-        _ => Err(format!("clusters has more than {MOST_CLUSTERS} aliases")),
+        1..=MAX_CLUSTERS => Ok(aliases),
+        _ => Err(format!("clusters has more than {MAX_CLUSTERS} aliases")),
     }
 }
 
@@ -137,7 +137,7 @@ fn why_no_flow(file: &File, aliases: &[&str]) -> String {
 
     let damaged = file.entries().filter(|entry| !is_plausible_key(&entry.key));
     match damaged.filter_map(|entry| entry.line).min() {
-        Some(line) => format!("no flow is enabled, and line {line} {DAMAGED}: {MEND_LINE}"),
+        Some(line) => format!("no flow is enabled, and line {line} {DAMAGED}: {FIX_LINE}"),
         None => "no flow is enabled: add a line such as A->B.enabled = true, with two aliases of \
                  clusters"
             .to_owned(),

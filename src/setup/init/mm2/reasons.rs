@@ -3,7 +3,7 @@
 
 use truemirror_config::is_security_key;
 
-use crate::init::notes::Weight::{self, Harmless, Warning};
+use crate::init::notes::Importance::{self, Harmless, Warning};
 
 pub(super) const NO_CONNECT: &str = "truemirror does not use Kafka Connect";
 pub(super) const NO_HEARTBEATS: &str = "truemirror describe and the metrics show the lag";
@@ -14,7 +14,7 @@ const CLIENTS: [&str; 3] = ["producer.", "consumer.", "admin."];
 
 #[derive(Clone, Copy)]
 pub(super) struct Reason {
-    pub(super) weight: Weight,
+    pub(super) weight: Importance,
     pub(super) text: &'static str,
 }
 

@@ -95,7 +95,7 @@ async fn connect(
     files: &mut Files,
 ) -> Result<Contact, InitError> {
     loop {
-        let error = match find_stranger(cluster, addresses, &negotiation.security()?).await {
+        let error = match find_wrong_server(cluster, addresses, &negotiation.security()?).await {
             Ok(None) => return Ok(Contact::Made),
             Ok(Some(reason)) => {
                 if let Some(prompt) = prompt {
@@ -119,7 +119,7 @@ async fn connect(
 
 /// Describes the first server that is not a controller of this cluster. Some controllers may be
 /// down, but at least one must respond.
-async fn find_stranger(
+async fn find_wrong_server(
     cluster: &Detected,
     addresses: &[Address],
     security: &Security,

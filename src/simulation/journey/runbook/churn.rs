@@ -24,8 +24,8 @@ use crate::kafka::{APPLICATIONS, Configs, Kafka};
 const KEEP_DELETED: Duration = Duration::from_secs(40);
 
 /// Nobody deletes this topic.
-const LASTING: &str = "t0";
-const PASSING: [&str; 3] = ["t1", "t2", "t3"];
+const PERMANENT: &str = "t0";
+const TEMPORARY: [&str; 3] = ["t1", "t2", "t3"];
 
 const ALL_TOPICS: &str = "t.*";
 const WITHOUT_T3: &str = "t[012].*";
@@ -66,8 +66,8 @@ pub(in crate::journey) async fn pass_week(world: &World) {
         is_moving: Cell::new(false),
         expiries: RefCell::default(),
     };
-    week.create(LASTING);
-    week.write(LASTING);
+    week.create(PERMANENT);
+    week.write(PERMANENT);
     week.follow_remedies().await;
 
     world.events.set(Events::Kills);
@@ -134,10 +134,10 @@ impl Week<'_> {
                 continue;
             }
 
-            let topic = one_of(&PASSING);
+            let topic = one_of(&TEMPORARY);
             let exists = self.active_cluster().state().topics.contains_key(topic);
             match below(10) {
-                0 => self.write(LASTING),
+                0 => self.write(PERMANENT),
                 _ if !exists => self.create(topic),
                 1 => self.delete(topic),
                 2 => {
@@ -193,7 +193,7 @@ impl Week<'_> {
 
     /// Each topic of the active cluster has an identical copy.
     fn has_equal_topics(&self) -> Result<(), String> {
-        for topic in PASSING.into_iter().chain([LASTING]) {
+        for topic in TEMPORARY.into_iter().chain([PERMANENT]) {
             let [original, copy] = [0, 1].map(|side| records_of(&self.world.clusters[side], topic));
             if original.is_some() && original != copy {
                 return Err(format!(
@@ -257,7 +257,7 @@ impl Week<'_> {
         self.arrive(1 - from);
 
         let [old, new] =
-            [from, 1 - from].map(|side| records_of(&self.world.clusters[side], LASTING));
+            [from, 1 - from].map(|side| records_of(&self.world.clusters[side], PERMANENT));
         assert_eq!(old, new, "a switch leaves records behind");
     }
 
@@ -284,8 +284,8 @@ impl Week<'_> {
             !self
                 .active_cluster()
                 .state()
-                .denies_write(LASTING, APPLICATIONS),
-            "{LASTING} is not writable after a move"
+                .denies_write(PERMANENT, APPLICATIONS),
+            "{PERMANENT} is not writable after a move"
         );
     }
 

@@ -119,7 +119,7 @@ impl<'w> Operator<'w> {
 
         mirror.borrow_mut().is_installed = true;
         self.repeat_until_ok(async || {
-            let is_ready = Pipeline::has_all_commits(standby);
+            let is_ready = Pipeline::has_all_offsets(standby);
             is_ready
                 .then_some(())
                 .ok_or_else(|| "a group gets no commit".into())

@@ -29,7 +29,7 @@ use super::deployment::{Deployment, Outcome};
 use super::judge::Judge;
 use super::promises::MirroredClusters;
 use super::statements::{WAITING_STOP, has_stopped};
-use super::true_loss::Duty;
+use super::true_loss::ExpectedRecords;
 use super::world::{Events, World, abort_open_transactions};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::kafka::Kafka;
@@ -131,7 +131,7 @@ impl<'w> Operator<'w> {
         Judge {
             world: self.world,
             mirror,
-            duty: Duty::default(),
+            duty: ExpectedRecords::default(),
             step,
         }
     }
@@ -224,7 +224,7 @@ impl<'w> Operator<'w> {
         for mirror in self.chain() {
             let destination = mirror.borrow().destination.clone();
             destination.state().destroyed.clear();
-            let has_obstacle = self.may_differ && chance(10) && self.put_obstacle(mirror);
+            let has_blocker = self.may_differ && chance(10) && self.add_blocker(mirror);
 
             // Retention and compaction between a plan and its run would outdate the plan.
             let is_quiet = chance(50);
@@ -259,12 +259,12 @@ impl<'w> Operator<'w> {
 
             // An upload to tiered storage before an earlier failover also blocks a repair. The
             // operator has then changed the policy for which the plan was made.
-            let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
+            let has_blocker = has_blocker || mirror.borrow().settings().on_divergence != policy;
             let outdated = self.check(mirror, |clusters| {
                 clusters.may_have_converged(&planned_logs)
             });
             assert!(
-                !is_quiet || has_obstacle || announced.are(&destroyed, &outdated),
+                !is_quiet || has_blocker || announced.are(&destroyed, &outdated),
                 "the plan is wrong: it has {announced:?}, and the run {destroyed:?}"
             );
 
@@ -284,7 +284,7 @@ impl<'w> Operator<'w> {
     }
 
     /// Blocks the mirror's repair policy on its destination. True if that succeeded.
-    fn put_obstacle(&self, mirror: &Mirror) -> bool {
+    fn add_blocker(&self, mirror: &Mirror) -> bool {
         let mirror = mirror.borrow();
         if mirror.settings().on_divergence == "truncate" {
             return self.world.upload(&mirror.destination);
@@ -299,14 +299,14 @@ impl<'w> Operator<'w> {
         true
     }
 
-    async fn remove_obstacles(&self, mirror: &Mirror, rows: &[Value]) {
+    async fn remove_blockers(&self, mirror: &Mirror, rows: &[Value]) {
         for row in rows {
-            self.remove_obstacle(mirror, reason(row)).await;
+            self.remove_blocker(mirror, reason(row)).await;
         }
     }
 
     /// Follows the remedy in the reason for a blocked deletion or truncation.
-    async fn remove_obstacle(&self, mirror: &Mirror, reason: &str) {
+    async fn remove_blocker(&self, mirror: &Mirror, reason: &str) {
         if reason.contains("to give it up for the incomplete copy") {
             assert!(
                 self.may_differ,
@@ -376,7 +376,7 @@ impl<'w> Operator<'w> {
             if !has_pair {
                 self.approve_unannounced(mirror, &rows, announced).await;
             }
-            self.remove_obstacles(mirror, &rows).await;
+            self.remove_blockers(mirror, &rows).await;
             for partition in &partitions {
                 let is_of_partition = |row: &&Value| {
                     row["topic"] == *partition.topic && row["partition"] == partition.partition
@@ -494,7 +494,7 @@ impl<'w> Operator<'w> {
                 let equal = self.check(mirror, |clusters| clusters.has_equal_records());
                 // Tiered storage prevents a truncation, and the reason gives the remedy.
                 if equal.is_err() && self.world.has_uploads() {
-                    self.remove_obstacles(mirror, &self.describe(mirror).await)
+                    self.remove_blockers(mirror, &self.describe(mirror).await)
                         .await;
                 }
                 equal
@@ -622,7 +622,7 @@ impl<'w> Operator<'w> {
     }
 
     /// The mirror whose processes run at a cluster's site.
-    fn mirror_beside(&self, cluster: &Kafka) -> &'w Mirror {
+    fn mirror_at_site_of(&self, cluster: &Kafka) -> &'w Mirror {
         let mut mirrors = self.world.mirrors.iter();
         mirrors
             .find(|mirror| mirror.borrow().destination.address() == cluster.address())
@@ -650,7 +650,7 @@ impl<'w> Operator<'w> {
         for mirror in chain {
             let source = mirror.borrow().source.clone();
             source.kill().await;
-            let beside = self.mirror_beside(&source);
+            let beside = self.mirror_at_site_of(&source);
             beside.borrow_mut().kill_all();
             source.change(abort_open_transactions);
 
@@ -715,7 +715,7 @@ impl<'w> Operator<'w> {
         let is_warned = log
             .lines()
             .any(|line| line.contains("WARN") && line.contains("auto.offset.reset"));
-        self.check(mirror, |clusters| clusters.has_valid_commits(is_warned))
+        self.check(mirror, |clusters| clusters.has_valid_offsets(is_warned))
             .unwrap_or_else(|fault| panic!("after a stop {fault}"));
         if losses == Losses::Forbidden {
             self.check(mirror, |clusters| clusters.has_equal_offsets())

@@ -32,25 +32,25 @@ const STUCK: Duration = Duration::from_secs(720);
 
 /// When truemirror encounters offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Phase {
+pub(crate) enum FillPhase {
     FirstCopy,
     Outage,
 }
 
 /// The techniques with which such offsets were filled on the destination.
-pub(crate) type Ways = BTreeSet<(Phase, Fill)>;
+pub(crate) type FillsUsed = BTreeSet<(FillPhase, Fill)>;
 
 impl<'w> Operator<'w> {
-    pub(crate) async fn copy_old_sources(world: &'w World) -> Ways {
+    pub(crate) async fn copy_old_sources(world: &'w World) -> FillsUsed {
         let mut operator = Self::new(world);
-        let mut ways = Ways::new();
+        let mut ways = FillsUsed::new();
         operator.begin_old().await;
         let planning = operator.first().borrow().plan();
         planning.await;
 
-        for phase in [Phase::FirstCopy, Phase::Outage] {
-            let has_reader = phase == Phase::Outage && chance(30);
-            if phase == Phase::Outage {
+        for phase in [FillPhase::FirstCopy, FillPhase::Outage] {
+            let has_reader = phase == FillPhase::Outage && chance(30);
+            if phase == FillPhase::Outage {
                 operator.leave_gaps(has_reader).await;
             }
             operator.judge_chain("before a fill").await;
@@ -294,16 +294,16 @@ impl<'w> Operator<'w> {
     }
 
     /// Each method may use only its own techniques.
-    fn assert_allowed(&self, phase: Phase, fill: Fill, has_reader: bool) {
+    fn assert_allowed(&self, phase: FillPhase, fill: Fill, has_reader: bool) {
         let method = self.method();
         let cleaner = self.world.clusters[1].state().cleaner;
         let is_allowed = match fill {
             Fill::Jump | Fill::ServedHole => method == "takeover",
             Fill::RecordsWithoutKey => {
-                method == "append" && phase == Phase::FirstCopy && cleaner != Some(Cleaner::Off)
+                method == "append" && phase == FillPhase::FirstCopy && cleaner != Some(Cleaner::Off)
             }
             Fill::EmptyRecords => {
-                phase == Phase::FirstCopy || (method != "control-records" && !has_reader)
+                phase == FillPhase::FirstCopy || (method != "control-records" && !has_reader)
             }
             Fill::ControlRecord => true,
         };

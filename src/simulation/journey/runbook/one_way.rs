@@ -10,7 +10,7 @@ use super::Operator;
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::GROUPS;
-use crate::journey::true_loss::{Duty, Starts};
+use crate::journey::true_loss::{ExpectedRecords, Starts};
 use crate::journey::world::{Events, World, abort_open_transactions};
 use crate::kafka::Kafka;
 
@@ -72,7 +72,7 @@ fn compare_copies(world: &World, prefix: &str, starts: &Starts) -> Result<(), St
 }
 
 /// A consumer offset before the start of a copy must be synced as that start.
-fn assert_commits_are_copied(world: &World, prefix: &str, starts: &Starts) {
+fn assert_offsets_are_synced(world: &World, prefix: &str, starts: &Starts) {
     let commits = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
     for (name, commit) in commits {
         let of_copy = TopicPartition::new(&format!("{prefix}{}", name.topic), name.partition);
@@ -108,7 +108,7 @@ impl<'w> Operator<'w> {
         let are_equal = async || compare_copies(world, prefix, &starts);
 
         let mut judge = operator.judge(mirror, "before the first start");
-        judge.duty = Duty {
+        judge.duty = ExpectedRecords {
             topics: None,
             prefix,
             starts: starts.clone(),
@@ -148,31 +148,31 @@ impl<'w> Operator<'w> {
         judge.step = "at a stop";
         operator.stop_and_wait(&judge).await;
         are_equal().await.unwrap();
-        assert_commits_are_copied(world, prefix, &starts);
+        assert_offsets_are_synced(world, prefix, &starts);
 
         if prefix.is_empty() {
-            operator.go_back_after_late_start().await;
+            operator.fail_back_after_late_start().await;
         }
     }
 
     /// The failback must keep the records before the late start, even through an outage of its
     /// source.
-    async fn go_back_after_late_start(&self) {
-        let way_back = &self.world.mirrors[1];
+    async fn fail_back_after_late_start(&self) {
+        let reverse_mirror = &self.world.mirrors[1];
         let copy = &self.world.clusters[1];
 
         if chance(50) {
             self.remove(&self.world.mirrors[0]).await;
         }
-        way_back.borrow_mut().is_installed = true;
-        self.await_mirroring(way_back, &mut Announcements::default())
+        reverse_mirror.borrow_mut().is_installed = true;
+        self.await_mirroring(reverse_mirror, &mut Announcements::default())
             .await;
 
         copy.kill().await;
-        way_back.borrow_mut().kill_all();
+        reverse_mirror.borrow_mut().kill_all();
         sleep(millis_below(30_000)).await;
         copy.start();
-        Box::pin(self.judge(way_back, "after an outage").hear()).await;
+        Box::pin(self.judge(reverse_mirror, "after an outage").hear()).await;
         sleep(millis_below(60_000)).await;
         self.assert_nothing_is_lost();
     }

@@ -300,7 +300,7 @@ impl Operator<'_> {
             state
                 .topics
                 .contains_key(topic)
-                .then(|| state.widen(topic, count))
+                .then(|| state.add_partitions_up_to(topic, count))
         });
     }
 

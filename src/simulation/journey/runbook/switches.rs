@@ -64,7 +64,7 @@ impl<'w> Operator<'w> {
                 continue;
             }
             if chance(15) {
-                Box::pin(operator.switch_in_vain()).await;
+                Box::pin(operator.switch_with_busy_producer()).await;
             }
             Box::pin(operator.switch()).await;
         }
@@ -239,7 +239,7 @@ impl<'w> Operator<'w> {
     }
 
     /// A switch without a fence, while a producer keeps writing.
-    async fn switch_in_vain(&self) {
+    async fn switch_with_busy_producer(&self) {
         info!("the operator switches, and a producer goes on");
         let has_ended = |outcome: &Outcome| outcome.is_done() || has_given_up(outcome);
         let words = "switch --all --yes --timeout 5s";
@@ -300,7 +300,7 @@ impl<'w> Operator<'w> {
         self.surprise_mirror();
         // A topic that appears after the last listing of a switch stays with the mirror.
         world.may_grow.set(false);
-        world.applications.borrow_mut().follow_commits();
+        world.applications.borrow_mut().track_committed_offsets();
         let log_start = world.story.len();
 
         // A reported readiness is guaranteed to hold only while the applications are stopped.
@@ -502,7 +502,7 @@ impl<'w> Operator<'w> {
             let lost = clusters.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
             clusters.has_equal_ends(is_clean)?;
-            clusters.has_commits(clusters.applications.last_commits())?;
+            clusters.has_committed_offsets(clusters.applications.last_committed_offsets())?;
             clusters.has_first_configs()
         })
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
@@ -562,7 +562,7 @@ impl<'w> Operator<'w> {
         // No permit covers these records, so the topic waits for the operator.
         self.repeat_until_ok(async || {
             let rows = self.describe(self.copying()).await;
-            self.remove_obstacles(self.copying(), &rows).await;
+            self.remove_blockers(self.copying(), &rows).await;
             let names_remedy = |row: &Value| super::reason(row).contains("truemirror recover");
             if rows.iter().any(names_remedy) {
                 self.repeat_command(self.copying(), "recover --all --yes", Outcome::is_done)

@@ -17,10 +17,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use truemirror_coordinator::copies::OppositeRecords;
 use truemirror_coordinator::{Unavailable, Upstream};
-use truemirror_domain::groups::carried::{next_record, runs_by_itself};
+use truemirror_domain::groups::carried::{has_client_offsets, next_record};
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::group_records::{
-    GroupRecords, GroupValue, all_commits, commits_key, own_commits,
+    GroupRecords, GroupValue, all_recorded_offsets, group_offsets_key, own_offsets,
 };
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
@@ -31,7 +31,7 @@ use self::originals::{LogsByCopy, Originals};
 use super::commit::commit;
 use super::commit_wait::CommitWait;
 use super::idle::IdleGroups;
-use super::invalid_commits::commit_of;
+use super::invalid_offsets::commit_of;
 use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets, by_topic};
 use super::read::{list_destination, read_destination};
 use super::records::{Change, RoundRecords};
@@ -80,7 +80,7 @@ impl Carrier {
     /// Removes the offsets that the opposite mirror committed from the source's `responses`, and
     /// keeps those that clients committed in its copies for [`Self::carry`].
     #[truemirror_host::boxed]
-    pub(super) async fn sort_out(
+    pub(super) async fn extract_client_offsets(
         &mut self,
         context: &MirrorContext,
         responses: &mut [(BrokerId, Result<BrokerGroups, GroupCallError>)],
@@ -95,7 +95,9 @@ impl Carrier {
         let brokers = responses.iter_mut().flat_map(|(_, response)| response);
         for (group, offsets) in brokers.flat_map(|broker| &mut broker.offsets) {
             let Ok(offsets) = offsets else { continue };
-            offsets.retain(|name, commit| !self.opposite.has_commit(group, name, commit.offset));
+            offsets.retain(|name, commit| {
+                !self.opposite.has_synced_offset(group, name, commit.offset)
+            });
 
             let in_copies: Offsets = offsets
                 .iter()
@@ -135,7 +137,7 @@ impl Carrier {
         self.opposite = model.opposite_records(destination);
     }
 
-    /// Carries the offsets that [`Self::sort_out`] has kept. `shares` names the share groups.
+    /// Carries the offsets that [`Self::extract_client_offsets`] has kept. `shares` names the share groups.
     #[truemirror_host::boxed]
     pub(super) async fn carry(
         &mut self,
@@ -161,7 +163,7 @@ impl Carrier {
         // removed once a client commits.
         let carried = carried_records(context, &records.all);
         if !matches!(scope, Scope::Busy(_)) {
-            for (_, group, _) in all_commits(&carried) {
+            for (_, group, _) in all_recorded_offsets(&carried) {
                 in_copies.entry(Arc::clone(group)).or_default();
             }
         }
@@ -183,31 +185,39 @@ impl Carrier {
             .originals
             .equal_logs(context, &self.opposite, copies, &mut own_stats)
             .await;
-        let mut commits = self.choose_commits(pending, &equal_logs, &at_destination);
+        let mut consumer_offsets = self.choose_offsets(pending, &equal_logs, &at_destination);
 
         if own_stats.failed == 0 && own_stats.denied.is_empty() {
             let settled = in_copies.iter();
-            for (group, offsets) in settled.filter(|(group, _)| !commits.contains_key(*group)) {
+            for (group, offsets) in
+                settled.filter(|(group, _)| !consumer_offsets.contains_key(*group))
+            {
                 self.idle.found_equal(group, offsets);
             }
         }
 
         // The group can have written its results to the topics of this mirror.
         commit_wait
-            .update(context, scope, &commits, &at_destination, stats)
+            .update(context, scope, &consumer_offsets, &at_destination, stats)
             .await;
         let logs = self.originals.logs_of_originals(equal_logs);
-        delay(commit_wait, &mut commits, &at_destination, &logs, stats);
+        delay(
+            commit_wait,
+            &mut consumer_offsets,
+            &at_destination,
+            &logs,
+            stats,
+        );
         commit_wait.record(context).await?;
 
-        let changes = record_changes(&carried, &commits, &at_destination);
+        let changes = record_changes(&carried, &consumer_offsets, &at_destination);
         records.write(changes).await?;
 
         // Only the records say which carried offsets are ours.
         let mut untracked = OurOffsets::new();
         commit(
             context,
-            commits,
+            consumer_offsets,
             CommitLanes::SHARED,
             &at_destination,
             shares,
@@ -216,8 +226,8 @@ impl Carrier {
         )
         .await;
 
-        if let Some(message) = self.missing_rights(context, &own_stats.denied, &in_copies) {
-            stats.note_lasting(message);
+        if let Some(message) = self.missing_permissions(context, &own_stats.denied, &in_copies) {
+            stats.note_needs_operator(message);
         }
         stats.add_results(own_stats);
         Ok(())
@@ -239,7 +249,8 @@ impl Carrier {
 
             let mut used_by_clients = by_topic(&at_destination.offsets);
             used_by_clients.retain(|topic, offsets| {
-                own_commits(carried, topic, group).is_none_or(|own| runs_by_itself(own, offsets))
+                own_offsets(carried, topic, group)
+                    .is_none_or(|own| has_client_offsets(own, offsets))
             });
 
             let mut offsets = offsets.clone();
@@ -257,13 +268,13 @@ impl Carrier {
     }
 
     /// The offsets to commit in the originals, for the `pending` offsets in their copies.
-    fn choose_commits(
+    fn choose_offsets(
         &self,
         pending: OffsetsByGroup,
         equal_logs: &LogsByCopy,
         at_destination: &DestinationGroups,
     ) -> OffsetsByGroup {
-        let mut commits = OffsetsByGroup::new();
+        let mut consumer_offsets = OffsetsByGroup::new();
         for (group, offsets) in pending {
             for (name, committed) in offsets {
                 let Some((logs, original)) = equal_logs.get(&name).zip(self.originals.of(&name))
@@ -279,16 +290,16 @@ impl Carrier {
                 };
                 let current = at_destination.get(&group);
                 if current.and_then(|current| current.offsets.get(&original)) != Some(&target) {
-                    let of_group = commits.entry(Arc::clone(&group)).or_default();
+                    let of_group = consumer_offsets.entry(Arc::clone(&group)).or_default();
                     of_group.insert(original, target);
                 }
             }
         }
-        commits
+        consumer_offsets
     }
 
     /// Names the `denied` groups, and the grant that lets truemirror commit for them.
-    fn missing_rights(
+    fn missing_permissions(
         &self,
         context: &MirrorContext,
         denied: &BTreeSet<Arc<str>>,
@@ -328,12 +339,12 @@ impl Carrier {
 /// already has.
 fn delay(
     commit_wait: &mut CommitWait,
-    commits: &mut OffsetsByGroup,
+    consumer_offsets: &mut OffsetsByGroup,
     at_destination: &DestinationGroups,
     logs: &Logs,
     stats: &mut RoundStats,
 ) {
-    commits.retain(|group, offsets| {
+    consumer_offsets.retain(|group, offsets| {
         let Some(current) = at_destination.get(group).map(|current| &current.offsets) else {
             return false;
         };
@@ -347,9 +358,14 @@ fn delay(
 fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupRecords {
     let model = context.states.model();
     let own_copies = model.pick_all_topics(&context.mirror, |_| Some(()));
-    all_commits(records)
+    all_recorded_offsets(records)
         .filter(|(topic, ..)| !own_copies.contains_key(*topic))
-        .map(|(topic, group, own)| (commits_key(topic, group), GroupValue::Commits(own.clone())))
+        .map(|(topic, group, own)| {
+            (
+                group_offsets_key(topic, group),
+                GroupValue::Commits(own.clone()),
+            )
+        })
         .collect()
 }
 
@@ -376,25 +392,25 @@ async fn leave_out_active(
     }
 }
 
-/// The records that must be written before `commits` are sent, and the removals of records whose
+/// The records that must be written before `consumer_offsets` are sent, and the removals of records whose
 /// offsets are gone.
 fn record_changes(
     carried: &GroupRecords,
-    commits: &OffsetsByGroup,
+    consumer_offsets: &OffsetsByGroup,
     at_destination: &DestinationGroups,
 ) -> Vec<Change> {
     let mut intended = BTreeMap::new();
-    for (topic, group, _) in all_commits(carried) {
+    for (topic, group, _) in all_recorded_offsets(carried) {
         intended.insert((Arc::clone(topic), group), BTreeMap::new());
     }
-    for (group, offsets) in commits {
+    for (group, offsets) in consumer_offsets {
         for (topic, offsets) in by_topic(offsets) {
             intended.insert((topic, group), offsets);
         }
     }
 
     let mut changes = Vec::new();
-    for ((topic, group), commits) in intended {
+    for ((topic, group), consumer_offsets) in intended {
         let Some(at_destination) = at_destination.get(group) else {
             continue;
         };
@@ -402,12 +418,12 @@ fn record_changes(
         let present = at_destination.offsets.range(of_topic);
         let present = present.map(|(name, commit)| (name.partition, commit.offset));
 
-        let old = own_commits(carried, &topic, group).cloned();
+        let old = own_offsets(carried, &topic, group).cloned();
         let old = old.unwrap_or_default();
-        let new = next_record(&old, &present.collect(), &commits);
+        let new = next_record(&old, &present.collect(), &consumer_offsets);
         if new != old {
             let value = (!new.offsets.is_empty()).then_some(GroupValue::Commits(new));
-            changes.push((commits_key(&topic, group), value));
+            changes.push((group_offsets_key(&topic, group), value));
         }
     }
     changes

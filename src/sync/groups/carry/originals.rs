@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_coordinator::copies::{OppositeCopy, OppositeRecords};
-use truemirror_domain::groups::carried::{CopyAndOriginal, Hindrance, original_names};
+use truemirror_domain::groups::carried::{CarryBlocker, CopyAndOriginal, original_names};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Metadata, Topics};
@@ -16,7 +16,7 @@ use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::groups::offsets::{Offsets, OffsetsByGroup};
-use crate::groups::same_logs::{Comparison, Mismatch, compare_all, log_at};
+use crate::groups::same_logs::{LastRecordCheck, Mismatch, compare_all, log_at};
 use crate::groups::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
@@ -76,13 +76,13 @@ impl Originals {
     }
 
     /// Looks up the originals that are not known yet, for the copies in which groups have
-    /// `commits`. They are matched by topic ID. A group counts as denied if truemirror may not see
+    /// `consumer_offsets`. They are matched by topic ID. A group counts as denied if truemirror may not see
     /// its original.
     pub(super) async fn find(
         &mut self,
         context: &MirrorContext,
         opposite: &OppositeRecords,
-        commits: &OffsetsByGroup,
+        consumer_offsets: &OffsetsByGroup,
         stats: &mut RoundStats,
     ) {
         self.hidden.clear();
@@ -91,7 +91,7 @@ impl Originals {
             record.is_some_and(|record| record.original_id == original.id)
         });
 
-        let read_copies = commits.values().flat_map(Offsets::keys);
+        let read_copies = consumer_offsets.values().flat_map(Offsets::keys);
         let unknown: BTreeMap<&Arc<str>, &OppositeCopy> = read_copies
             .filter(|name| !self.by_copy.contains_key(&name.topic))
             .filter_map(|name| opposite.copies.get_key_value(&name.topic))
@@ -131,7 +131,7 @@ impl Originals {
             }
         }
 
-        for (group, offsets) in commits {
+        for (group, offsets) in consumer_offsets {
             let mut names = offsets.keys();
             if names.any(|name| self.hidden.contains_key(&name.topic)) {
                 stats.denied.insert(Arc::clone(group));
@@ -159,28 +159,28 @@ impl Originals {
 
         let mut all_logs = self.read_logs(&clusters, opposite, copies, stats).await;
         all_logs.retain(|name, logs| {
-            let hindrance = logs.hindrance();
-            if let Some(hindrance) = hindrance {
-                self.warn_once(context, name, hindrance);
+            let blocker = logs.blocker();
+            if let Some(blocker) = blocker {
+                self.warn_once(context, name, blocker);
             }
-            hindrance.is_none()
+            blocker.is_none()
         });
 
         let comparisons = all_logs.iter().filter_map(|(name, logs)| {
-            Some(Comparison {
+            Some(LastRecordCheck {
                 original: log_at(&clusters.destination, &self.of(name)?),
                 copy: log_at(&clusters.source, name),
                 range: logs.copy.clone(),
             })
         });
-        let mut comparisons: Vec<Comparison> = comparisons.collect();
+        let mut comparisons: Vec<LastRecordCheck> = comparisons.collect();
         comparisons.sort_by_key(|comparison| !self.postponed.contains(&comparison.copy.partition));
 
         self.postponed.clear();
         for (name, mismatch) in compare_all(comparisons).await {
             all_logs.remove(&name);
             match mismatch {
-                Mismatch::Differs => self.warn_once(context, &name, Hindrance::Differs),
+                Mismatch::Differs => self.warn_once(context, &name, CarryBlocker::Differs),
                 Mismatch::Unknown => {
                     self.note_unread(&name, stats);
                     self.postponed.insert(name);
@@ -251,7 +251,7 @@ impl Originals {
         }
     }
 
-    fn warn_once(&mut self, context: &MirrorContext, copy: &TopicPartition, hindrance: Hindrance) {
+    fn warn_once(&mut self, context: &MirrorContext, copy: &TopicPartition, blocker: CarryBlocker) {
         let Some(original) = self.of(copy) else {
             return;
         };
@@ -259,9 +259,9 @@ impl Originals {
             return;
         }
 
-        let cause = match hindrance {
-            Hindrance::LateStart => "is missing its oldest records",
-            Hindrance::Differs => "differs from it",
+        let cause = match blocker {
+            CarryBlocker::LateStart => "is missing its oldest records",
+            CarryBlocker::Differs => "differs from it",
         };
         warn!(
             mirror = %context.mirror, topic = %original.topic, partition = original.partition,

@@ -15,16 +15,16 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::{
     KeepReason, KeptCopy, Outlook, Unmirrored, UnmirroredCause,
 };
-use truemirror_domain::topics::kept_copy::{Consumers, CopyFacts, Surroundings};
+use truemirror_domain::topics::kept_copy::{Consumers, CopyFacts, MirrorWideFacts};
 use truemirror_kafka::cluster::Metadata;
 
 use super::Notes;
-use super::contents::read_on;
+use super::contents::continue_reading;
 use super::proof::{FreshFacts, delete, surroundings};
 use super::subscribers::Subscribers;
 use crate::topics::context::Context;
 use crate::topics::describe::at_destination;
-use crate::topics::events::Checked;
+use crate::topics::events::CopyCheckResult;
 use crate::topics::listing::unknown_topics;
 use crate::topics::step_error::StepError;
 
@@ -64,8 +64,8 @@ impl<'c> CheckedCopy<'c> {
         }))
     }
 
-    pub(super) async fn read_on(&mut self) -> Result<(), StepError> {
-        read_on(
+    pub(super) async fn continue_reading(&mut self) -> Result<(), StepError> {
+        continue_reading(
             self.context,
             &self.topic,
             self.note.ids,
@@ -78,12 +78,12 @@ impl<'c> CheckedCopy<'c> {
     /// at the time of the deletion.
     pub(super) fn outlook(
         &mut self,
-        surroundings: Surroundings,
+        surroundings: MirrorWideFacts,
         consumers: Option<Consumers>,
     ) -> Outlook {
         if let Some(consumers) = &consumers {
             self.kept
-                .first_commits
+                .first_offset_checksums
                 .get_or_insert_with(|| consumers.checksums());
         }
 
@@ -97,7 +97,7 @@ impl<'c> CheckedCopy<'c> {
             is_paused: self.context.desired(&self.topic) == DesiredState::Paused,
             contents: &self.kept.contents,
             consumers: &consumers.unwrap_or_default(),
-            first_commits: &self.kept.first_commits.clone().unwrap_or_default(),
+            first_offset_checksums: &self.kept.first_offset_checksums.clone().unwrap_or_default(),
             retention: retention.as_ref().and_then(Note::source_retention),
         };
 
@@ -129,7 +129,7 @@ impl<'c> CheckedCopy<'c> {
     }
 
     /// True if the outlook may be a removal now, so that it needs fresh facts.
-    fn is_due(&self, surroundings: Surroundings) -> bool {
+    fn is_due(&self, surroundings: MirrorWideFacts) -> bool {
         let has_expired = || {
             let now_ms = (self.context.wall_clock_ms)();
             matches!(surroundings.expiry(self.note.since_ms), Outlook::Expires(at_ms) if at_ms <= now_ms)
@@ -171,15 +171,15 @@ impl<'c> CheckedCopy<'c> {
     /// Records the outlook, or acts on it.
     async fn decide(
         &mut self,
-        last_round: Surroundings,
+        last_round: MirrorWideFacts,
         fresh: Option<&Result<FreshFacts, StepError>>,
     ) -> Result<Next, StepError> {
         let fresh = match fresh {
             Some(fresh) if self.is_due(last_round) => {
                 Some(fresh.as_ref().map_err(StepError::clone)?)
             }
-            Some(Ok(fresh)) if self.kept.first_commits.is_none() => {
-                self.kept.first_commits = Some(fresh.consumers(&self.topic).checksums());
+            Some(Ok(fresh)) if self.kept.first_offset_checksums.is_none() => {
+                self.kept.first_offset_checksums = Some(fresh.consumers(&self.topic).checksums());
                 None
             }
             Some(_) | None => None,
@@ -228,7 +228,7 @@ impl<'c> CheckedCopy<'c> {
 
         let unknown = unknown_topics(&context.source, vec![Arc::clone(&self.topic)]).await?;
         let read = self.kept.contents.clone();
-        self.read_on().await?;
+        self.continue_reading().await?;
         if unknown != BTreeSet::from([Arc::clone(&self.topic)]) || self.kept.contents != read {
             return Ok(false);
         }
@@ -260,8 +260,8 @@ pub(super) async fn check_copies(
     source: &Metadata,
     notes: Notes,
     subscribers: Option<&Subscribers>,
-) -> Checked {
-    let mut checked = Checked::default();
+) -> CopyCheckResult {
+    let mut checked = CopyCheckResult::default();
     let reads = stream::iter(notes).map(|(topic, note)| read_copy(context, topic, note));
     let mut copies = Vec::new();
     for copy in reads.buffered(AT_ONCE).collect::<Vec<_>>().await {
@@ -273,7 +273,7 @@ pub(super) async fn check_copies(
     let last_round = surroundings(context, source, plan.as_ref());
     let needs_groups = |copy: &CheckedCopy<'_>| {
         copy.is_due(last_round)
-            || (last_round.keep_deleted.is_some() && copy.kept.first_commits.is_none())
+            || (last_round.keep_deleted.is_some() && copy.kept.first_offset_checksums.is_none())
     };
     let mut fresh = None;
     if copies.iter().any(needs_groups) {
@@ -306,7 +306,7 @@ async fn read_copy(
     note: Unmirrored,
 ) -> Option<CheckedCopy<'_>> {
     let mut copy = CheckedCopy::load(context, topic, note).await.ok()??;
-    match copy.read_on().await {
+    match copy.continue_reading().await {
         Ok(()) => Some(copy),
         Err(error) => {
             copy.store_error(&error).await;
@@ -318,7 +318,7 @@ async fn read_copy(
 /// `None` after an error.
 async fn decide(
     mut copy: CheckedCopy<'_>,
-    last_round: Surroundings,
+    last_round: MirrorWideFacts,
     fresh: Option<&Result<FreshFacts, StepError>>,
     subscribers: Option<&Subscribers>,
 ) -> (Arc<str>, Option<Next>) {

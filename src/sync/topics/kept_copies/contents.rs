@@ -25,7 +25,7 @@ use crate::topics::step_error::StepError;
 const BYTES_AT_ONCE: u64 = 256 << 20;
 
 /// Adds the batches that `contents` does not have yet.
-pub(super) async fn read_on(
+pub(super) async fn continue_reading(
     context: &Context,
     topic: &Arc<str>,
     ids: BySide<TopicId>,

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::Permit;
+use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
 use truemirror_kafka::cluster::Metadata;
 
@@ -34,7 +34,7 @@ use self::check::check_copies;
 use self::old_records::check_old_records;
 use self::replacement::replace;
 use super::context::Context;
-use super::events::{Checked, Effect, Effects, Event};
+use super::events::{CopyCheckResult, Effect, Effects, Event};
 use super::schedule::RETRIES;
 
 /// A replacement reads and writes a whole topic.
@@ -61,7 +61,7 @@ pub(super) struct KeptCopies {
     replacing: BTreeSet<Arc<str>>,
     /// The notes and the approvals at the last check. A change calls for another one.
     notes: Notes,
-    permits: BTreeMap<Arc<str>, Permit>,
+    permits: BTreeMap<Arc<str>, RepairPermit>,
     next_check: Instant,
     next_search: Instant,
 }
@@ -114,8 +114,8 @@ impl KeptCopies {
             return;
         }
 
-        let searches =
-            now >= self.next_search || subscribers::are_in_flux(context, &notes, SUBSCRIBER_SEARCH);
+        let searches = now >= self.next_search
+            || subscribers::may_have_changed(context, &notes, SUBSCRIBER_SEARCH);
         if searches {
             self.next_search = now + SUBSCRIBER_SEARCH;
         }
@@ -148,7 +148,7 @@ impl KeptCopies {
     pub(super) fn on_checked(
         &mut self,
         context: &Arc<Context>,
-        checked: Checked,
+        checked: CopyCheckResult,
         effects: &mut Effects,
     ) {
         if let Some(name) = &checked.replaced {
@@ -176,10 +176,10 @@ impl KeptCopies {
             let context = Arc::clone(context);
             effects.push(Effect::run(async move {
                 Box::pin(replace(&context, &name)).await;
-                Event::CopiesChecked(Checked {
+                Event::CopiesChecked(CopyCheckResult {
                     replaced: Some(name),
                     needs_round: true,
-                    ..Checked::default()
+                    ..CopyCheckResult::default()
                 })
             }));
         }

@@ -11,12 +11,12 @@ use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::names::abridged;
-use truemirror_domain::topics::kept_copy::{Consumers, Surroundings};
+use truemirror_domain::topics::kept_copy::{Consumers, MirrorWideFacts};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
-use truemirror_removal::ClusterCommits;
+use truemirror_removal::ClusterGroupOffsets;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::topics::context::Context;
@@ -25,9 +25,9 @@ use crate::topics::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
 /// The destination's groups, and the state of both sites as read after them.
 pub(super) struct FreshFacts {
     pub(super) source: Arc<Metadata>,
-    pub(super) surroundings: Surroundings,
+    pub(super) surroundings: MirrorWideFacts,
     readers: Readers,
-    commits: ClusterCommits,
+    consumer_offsets: ClusterGroupOffsets,
     /// `None` without a pair.
     directions: Option<BTreeMap<Arc<str>, Direction>>,
 }
@@ -40,11 +40,12 @@ impl FreshFacts {
         let readers = reading_groups(destination, context.request_timeout)
             .await
             .map_err(|error| waiting(&error))?;
-        let commits = ClusterCommits::read(destination, context.request_timeout).await?;
-        if !commits.hidden.is_empty() {
+        let consumer_offsets =
+            ClusterGroupOffsets::read(destination, context.request_timeout).await?;
+        if !consumer_offsets.hidden.is_empty() {
             return Err(StepError::refusal(format!(
                 "truemirror may not read the offsets of {} on {}; {}",
-                abridged(&commits.hidden, 5),
+                abridged(&consumer_offsets.hidden, 5),
                 destination.name(),
                 destination.tools().remedy(&["Describe"], &["--group", "*"])
             )));
@@ -63,7 +64,7 @@ impl FreshFacts {
             surroundings: surroundings(context, &source, plan.as_ref()),
             source,
             readers,
-            commits,
+            consumer_offsets,
             directions: plan.map(|plan| plan.unmirrored),
         })
     }
@@ -71,7 +72,7 @@ impl FreshFacts {
     pub(super) fn consumers(&self, topic: &str) -> Consumers {
         Consumers {
             reader: self.readers.get(topic).cloned(),
-            offsets: self.commits.of_topic(topic),
+            offsets: self.consumer_offsets.of_topic(topic),
         }
     }
 
@@ -88,9 +89,9 @@ pub(super) fn surroundings(
     context: &Context,
     source: &Metadata,
     plan: Option<&Plan>,
-) -> Surroundings {
+) -> MirrorWideFacts {
     let model = context.states.model();
-    Surroundings {
+    MirrorWideFacts {
         keep_deleted: context.settings.keep_deleted,
         rescues: context.settings.rescue,
         survivor: context.survivor(source),

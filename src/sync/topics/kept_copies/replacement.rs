@@ -47,7 +47,7 @@ pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
 
 async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(), StepError> {
     let topic = &Arc::clone(&copy.topic);
-    copy.read_on().await?;
+    copy.continue_reading().await?;
     let saved = copy.kept.contents.clone();
 
     // The outlook covers every record: by `keep_deleted`, or by an operator's approval.
@@ -65,7 +65,7 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
     };
 
     let fresh = Box::pin(FreshFacts::read(context)).await?;
-    copy.read_on().await?;
+    copy.continue_reading().await?;
     let old_id = copy.note.ids.source;
     let has_new_topic = fresh
         .source

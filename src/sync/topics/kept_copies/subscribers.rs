@@ -19,7 +19,7 @@ const NAMED_GROUPS: usize = 20;
 pub(super) type Subscribers = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
 /// True if a topic has subscribers, or was deleted within the `recent` time.
-pub(super) fn are_in_flux(context: &Context, notes: &Notes, recent: Duration) -> bool {
+pub(super) fn may_have_changed(context: &Context, notes: &Notes, recent: Duration) -> bool {
     let now_ms = (context.wall_clock_ms)();
     let is_recent = |since_ms: i64| Duration::from_millis(now_ms.abs_diff(since_ms)) < recent;
     let copies = context.states.model().kept_copies(&context.mirror);

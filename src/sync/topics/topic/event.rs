@@ -103,7 +103,7 @@ impl Topic {
             TopicEvent::DestinationListed {
                 source,
                 destination,
-            } => self.take_as_listed(context, source, destination, effects),
+            } => self.adopt_from_destination(context, source, destination, effects),
             TopicEvent::SourceReplaced(reason) => self.halt(context, reason),
 
             TopicEvent::StatesChanged => {

@@ -77,7 +77,7 @@ impl Topic {
         // The mirror's coordinator may have accepted a new source topic, and begun to copy it,
         // before this process lists it.
         let recorded = context.record(&self.name);
-        if !self.failed_for_good()
+        if !self.has_permanent_failure()
             && recorded.is_some_and(|record| record.source_topic_id == original.topic_id)
         {
             self.entry.source_topic_id = original.topic_id;
@@ -108,7 +108,7 @@ impl Topic {
             self.entry.gate = TopicGate::Unheld;
         }
 
-        if self.failed_for_good() {
+        if self.has_permanent_failure() {
             effects.extend(self.record_failure(context));
             return ListedIdentity::Other;
         }
@@ -284,7 +284,7 @@ impl Topic {
             claims.reverse_mirror = None;
         }
         match claims.standing() {
-            Standing::Refused(obstacle) => return self.refuse(context, &obstacle, effects),
+            Standing::Refused(blocker) => return self.refuse(context, &blocker, effects),
             Standing::New | Standing::Recorded | Standing::HandedOver(_) => {}
         }
 
@@ -309,7 +309,7 @@ impl Topic {
 
         match (step, led_copy) {
             (TopicAction::Refuse { reason }, _) => {
-                self.put_off(context, &Reason::new(Code::TooManyPartitions, reason))
+                self.block_temporarily(context, &Reason::new(Code::TooManyPartitions, reason))
             }
             (TopicAction::Nothing, led) if self.is_ready() => {
                 // The mirror's coordinator or an operator may have added partitions.
@@ -391,7 +391,7 @@ impl Topic {
 
         let identity = compare_topic_ids(self.entry.source_topic_id, None, self.missed_at_source);
         self.missed_at_source = self.missed_at_source.saturating_add(1);
-        if self.failed_for_good() || is_stopped {
+        if self.has_permanent_failure() || is_stopped {
             return;
         }
         if identity == TopicIdentity::Deleted {
@@ -413,7 +413,7 @@ impl Topic {
 
     /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only
     /// if the topic does not need the source.
-    pub(super) fn take_as_listed(
+    pub(super) fn adopt_from_destination(
         &mut self,
         context: &Context,
         source: Option<&Metadata>,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 use truemirror_domain::reasons::Reason;
-use truemirror_domain::standing::TopicObstacle;
+use truemirror_domain::standing::TopicBlocker;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
@@ -25,7 +25,7 @@ use truemirror_domain::types::TopicId;
 use truemirror_wire::reason_text;
 
 pub(super) use self::event::{FollowUp, TopicEvent};
-use self::phase::{Change, CopySighting, Phase, SeenRecords};
+use self::phase::{Change, CopySighting, SeenRecords, TopicPhase};
 use super::context::Context;
 use super::events::{Effect, Effects, Event, Ready, TopicWork};
 
@@ -43,7 +43,7 @@ enum Failure {
 pub(super) struct Topic {
     name: Arc<str>,
     entry: TopicEntry,
-    phase: Phase,
+    phase: TopicPhase,
     seen: SeenRecords,
     /// True if the data path has requested the config overrides.
     hold_wanted: bool,
@@ -76,7 +76,7 @@ impl Topic {
                 failed_at: Vec::new(),
             },
 
-            phase: Phase::Listed,
+            phase: TopicPhase::Listed,
             seen: SeenRecords::default(),
             hold_wanted: false,
             new_claim: false,
@@ -98,7 +98,7 @@ impl Topic {
         // A permanently failed topic is not restarted, even if the destination now has a different
         // topic with its name.
         if failed > 0 && !record.destination_topic_id.is_zero() {
-            topic.phase = Phase::Ready;
+            topic.phase = TopicPhase::Ready;
         }
         topic
     }
@@ -108,11 +108,11 @@ impl Topic {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        matches!(self.phase, Phase::Ready | Phase::Working)
+        matches!(self.phase, TopicPhase::Ready | TopicPhase::Working)
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        matches!(self.phase, Phase::Preparing | Phase::Working)
+        matches!(self.phase, TopicPhase::Preparing | TopicPhase::Working)
     }
 
     /// True until an owner has compared both logs, or the data path has requested the hold.
@@ -132,7 +132,7 @@ impl Topic {
         matches!(self.entry.gate, TopicGate::Held(_))
     }
 
-    fn failed_for_good(&self) -> bool {
+    fn has_permanent_failure(&self) -> bool {
         matches!(self.entry.gate, TopicGate::Failed { permanent, .. } if permanent)
     }
 
@@ -172,7 +172,7 @@ impl Topic {
     /// them.
     fn on_prepared(&mut self, ready: Ready, effects: &mut Effects) {
         self.phase.apply(Change::StepEnded);
-        if self.failed_for_good() {
+        if self.has_permanent_failure() {
             return;
         }
 
@@ -208,8 +208,8 @@ impl Topic {
 
     /// Rejects a topic that belongs to others. If another mirror copies it, this mirror's record is
     /// removed too. With that record, this mirror would stop or restore the other's topic.
-    fn refuse(&mut self, context: &Arc<Context>, obstacle: &TopicObstacle, effects: &mut Effects) {
-        let has_rival = matches!(obstacle, TopicObstacle::CopiedBy(_));
+    fn refuse(&mut self, context: &Arc<Context>, blocker: &TopicBlocker, effects: &mut Effects) {
+        let has_rival = matches!(blocker, TopicBlocker::CopiedBy(_));
         if has_rival && context.record(&self.name).is_some() && context.coordinates() {
             let context = Arc::clone(context);
             let name = Arc::clone(&self.name);
@@ -219,12 +219,12 @@ impl Topic {
                 }
             }));
         }
-        self.put_off(context, &obstacle.reason(&context.mirror, &self.name));
+        self.block_temporarily(context, &blocker.reason(&context.mirror, &self.name));
     }
 
     /// Blocks the topic temporarily. Once the cause is gone, the data path compares both logs and
     /// requests the config overrides again.
-    fn put_off(&mut self, context: &Context, reason: &Reason) {
+    fn block_temporarily(&mut self, context: &Context, reason: &Reason) {
         self.phase.apply(Change::CopyGivenUp);
         self.hold_wanted = false;
         self.fail_if_wanted(context, reason, Failure::Temporary);
@@ -255,7 +255,7 @@ impl Topic {
 
     fn close_gate(&mut self, context: &Context, reason: &Reason, failure: Failure) {
         let permanent = failure == Failure::Permanent;
-        if permanent && !self.failed_for_good() {
+        if permanent && !self.has_permanent_failure() {
             self.entry.failed_at = self
                 .states(context)
                 .map(|value| value.state_epoch)

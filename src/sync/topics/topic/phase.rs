@@ -10,7 +10,7 @@
 ///
 /// A topic has a copy if both clusters had it with the same partitions at the last listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum TopicPhase {
     Listed,
     Preparing,
     Ready,
@@ -26,7 +26,7 @@ pub(super) enum Change {
     CopyGivenUp,
 }
 
-impl Phase {
+impl TopicPhase {
     pub(super) const fn apply(&mut self, change: Change) {
         *self = match (*self, change) {
             (Self::Listed, Change::StepQueued) | (Self::Working, Change::CopyGivenUp) => {

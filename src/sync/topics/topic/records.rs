@@ -9,7 +9,7 @@ use truemirror_domain::state_topic::values::{PartitionValue, Raise, TopicValue};
 use truemirror_domain::topics::desired::TopicGate;
 
 use super::Topic;
-use super::phase::{CopySighting, Phase};
+use super::phase::{CopySighting, TopicPhase};
 use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, TopicWork};
 use crate::topics::reasons;
@@ -18,7 +18,7 @@ impl Topic {
     /// True if the topic failed permanently, and may start over. Usually an operator has recovered
     /// it.
     pub(super) fn check_recovery(&mut self, context: &Context) -> bool {
-        if !self.failed_for_good() {
+        if !self.has_permanent_failure() {
             return false;
         }
 
@@ -48,7 +48,7 @@ impl Topic {
         if record.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
             return !std::mem::replace(&mut self.seen.stop, true);
         }
-        if self.seen.stop && !self.failed_for_good() {
+        if self.seen.stop && !self.has_permanent_failure() {
             effects.push(Effect::Retry);
         }
         false
@@ -83,9 +83,9 @@ impl Topic {
     /// remains, the next listing finds it again. Returns true if the gate has changed.
     pub(super) fn follow_restore(&mut self, record: &TopicValue) -> bool {
         // Only a change counts: the read model can still show the record from before a new hold.
-        let was_recorded = std::mem::replace(&mut self.seen.hold, !record.was_with_clients());
+        let was_recorded = std::mem::replace(&mut self.seen.hold, !record.belongs_to_clients());
         let is_restored =
-            was_recorded && !self.seen.hold && (self.is_held() || self.failed_for_good());
+            was_recorded && !self.seen.hold && (self.is_held() || self.has_permanent_failure());
         if is_restored {
             self.hold_wanted = false;
             self.seen.failure = false;
@@ -118,7 +118,7 @@ impl Topic {
                 && (is_wanted() || is_outdated())
         };
 
-        let has_work = if self.failed_for_good() {
+        let has_work = if self.has_permanent_failure() {
             // A stop or a pause waits until the mark of the repair is withdrawn, also if the source
             // has lost the topic.
             is_recreating && context.desired(name) != DesiredState::Mirroring
@@ -166,7 +166,7 @@ impl Topic {
         let is_copied =
             context.prepared_for(&self.name) == DesiredState::Mirroring || is_stopping();
         let is_wanted = !is_deleted && is_copied && !context.is_recreating(&self.name);
-        if is_wanted && self.phase == Phase::Ready && !self.failed_for_good() {
+        if is_wanted && self.phase == TopicPhase::Ready && !self.has_permanent_failure() {
             self.queue(TopicWork::Hold, effects);
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use truemirror_domain::reasons::Code;
-use truemirror_domain::standing::TopicObstacle;
+use truemirror_domain::standing::TopicBlocker;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
 use truemirror_wire::reason_text;
 
@@ -40,7 +40,7 @@ impl Topic {
         self.phase.apply(Change::StepEnded);
 
         match result {
-            StepResult::Prepared { .. } | StepResult::Held(_) if self.failed_for_good() => {}
+            StepResult::Prepared { .. } | StepResult::Held(_) if self.has_permanent_failure() => {}
             StepResult::Prepared {
                 result: Ok(ready), ..
             } => self.on_prepared(ready, effects),
@@ -121,13 +121,13 @@ impl Topic {
     /// Opens a held topic to the data path, unless another mirror has it: only one mirror may.
     pub(super) fn on_claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         self.phase.apply(Change::StepEnded);
-        if self.failed_for_good() {
+        if self.has_permanent_failure() {
             return;
         }
 
         self.new_claim = false;
         if let Some(mirror) = context.rival(&self.name) {
-            self.refuse(context, &TopicObstacle::CopiedBy(mirror), effects);
+            self.refuse(context, &TopicBlocker::CopiedBy(mirror), effects);
         } else {
             self.entry.gate = TopicGate::Held(hold);
             if context.must_note_hold(&self.name) {

@@ -97,7 +97,7 @@ async fn assert_replicas_end_at(cluster: &KafkaCluster, topic: &str, partition: 
 }
 
 /// Truncates three partitions, one of them completely, and then produces to them again.
-async fn cut_some(brokers: &KafkaCluster) {
+async fn truncate_three_partitions(brokers: &KafkaCluster) {
     let topic = unique("cut");
     brokers.create_topic(&topic, 3, 3, &[]).await;
     let options = ProducerOptions::default().batches_of(10);
@@ -132,7 +132,7 @@ async fn cut_some(brokers: &KafkaCluster) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_takeover_truncates_all_replicas_and_keeps_the_replica_assignment() {
     let lent = three_sources().await;
-    cut_some(lent.source).await;
+    truncate_three_partitions(lent.source).await;
     let text = truncating(lent.destination, lent.source, &["none"]);
     let file = tempfile::NamedTempFile::new().unwrap();
     let controller = lent.source.controller();

@@ -24,7 +24,7 @@ pub(super) const GROUPS: [(&str, &str); 2] = [("billing", "classic"), ("shipping
 const ROUND: usize = 15;
 
 /// The request timeout, after which a client gives up on a dead cluster.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The key of a record. Each key belongs to one partition.
 pub(super) fn key(partition: i32, number: usize) -> String {
@@ -133,7 +133,7 @@ impl Drop for Applications {
 /// Writes to all partitions, and creates a new producer after every error. A transactional producer
 /// aborts every fourth transaction.
 fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends: &Ends) {
-    let patience = PATIENCE.as_millis().to_string();
+    let patience = REQUEST_TIMEOUT.as_millis().to_string();
     config
         .set("enable.idempotence", "true")
         .set("message.timeout.ms", &patience);
@@ -144,7 +144,7 @@ fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends:
     }
     while !ends.now.load(Ordering::Relaxed) {
         let producer: FutureProducer = config.create().unwrap();
-        if transactional && producer.init_transactions(PATIENCE).is_err() {
+        if transactional && producer.init_transactions(REQUEST_TIMEOUT).is_err() {
             continue;
         }
         for round in (0..).take_while(|_| !ends.now.load(Ordering::Relaxed)) {
@@ -159,7 +159,7 @@ fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends:
             let is_complete = |numbers: &Vec<usize>| aborts || numbers.len() == ROUND;
             if ends.at_error.load(Ordering::Relaxed) && !written.as_ref().is_some_and(is_complete) {
                 if transactional {
-                    let _else_it_times_out = producer.abort_transaction(PATIENCE);
+                    let _else_it_times_out = producer.abort_transaction(REQUEST_TIMEOUT);
                 }
                 return;
             }
@@ -202,11 +202,11 @@ fn write(
     match (transactional, aborts) {
         (false, _) => Some(delivered),
         (true, false) => producer
-            .commit_transaction(PATIENCE)
+            .commit_transaction(REQUEST_TIMEOUT)
             .ok()
             .map(|()| delivered),
         (true, true) => producer
-            .abort_transaction(PATIENCE)
+            .abort_transaction(REQUEST_TIMEOUT)
             .ok()
             .map(|()| Vec::new()),
     }

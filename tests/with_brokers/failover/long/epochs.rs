@@ -216,6 +216,6 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     forwarder
         .handle()
         .set_upstream(1, destination.client_port(1));
-    forwarder.handle().cut_connections(None);
+    forwarder.handle().close_connections(None);
     both_read(&java, &mut native, &expected).await;
 }

@@ -7,7 +7,7 @@ use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::namespace::{Host, in_own_network};
 use crate::support::operate::text;
 use crate::support::producer::records;
-use crate::support::security::Authority;
+use crate::support::security::TestCa;
 use crate::support::settings::fill_in;
 use crate::support::steps::{arrives, produce};
 use crate::support::{poll_until, process};
@@ -27,16 +27,16 @@ async fn three_hosts() {
     let (tables, _) = guide[guide.find("[listener]\n").unwrap()..]
         .split_once("```")
         .unwrap();
-    let authority = Authority::new("hosts");
+    let test_ca = TestCa::new("hosts");
     let mut hosts = Vec::new();
     for id in 1..=3 {
         let host = Host::new(id).await;
-        let own = authority.issue("host", &[&host.address]);
+        let own = test_ca.issue("host", &[&host.address]);
         let mut tables = fill_in(tables, "kafka-1.west.example.org", &host.address);
         for (name, path) in [
             ("tls.crt", own.cert_file),
             ("tls.key", own.key_file),
-            ("ca.pem", authority.ca_file()),
+            ("ca.pem", test_ca.ca_file()),
         ] {
             tables = fill_in(
                 &tables,

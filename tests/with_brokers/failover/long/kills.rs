@@ -111,10 +111,14 @@ async fn hold_at(pair: &mut Pair, step: Step) -> (Switch, Option<Producer>) {
             // Without the transaction the switch would be over by then.
             sleep((2 * HOLD).saturating_sub(fenced.elapsed())).await;
         }
-        Step::LastCommits => destination.add_and_meet(delayed(OFFSET_COMMIT)).await,
+        Step::LastCommits => {
+            destination
+                .add_and_wait_until_applied(delayed(OFFSET_COMMIT))
+                .await
+        }
         Step::OwnConfigs => {
             destination
-                .add_and_meet(delayed(INCREMENTAL_ALTER_CONFIGS))
+                .add_and_wait_until_applied(delayed(INCREMENTAL_ALTER_CONFIGS))
                 .await
         }
     }

@@ -151,7 +151,7 @@ impl Site {
 }
 
 /// Words of a dry run.
-const CUTS: &str = "would TRUNCATE";
+const TRUNCATES: &str = "would TRUNCATE";
 const DELETES: &str = "would DELETE";
 
 const DESCRIBE: &str = "truemirror describe --mirror east-to-west";
@@ -244,7 +244,7 @@ async fn fail_over_unplanned(
 
 /// Starts mirroring from the active cluster back to the other one. Returns whether truemirror
 /// truncated the topic, and whether it deleted it. Both must match the dry run.
-async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool; 2] {
+async fn fail_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool; 2] {
     let topic_id = to.topic_id(TOPIC).await;
     let is_new = to.daemon.is_none();
     let file = if is_new {
@@ -291,7 +291,7 @@ async fn go_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [bool;
         .await;
         to.until(line, &[]).await;
         (
-            [CUTS, DELETES].map(|words| printed.contains(words)),
+            [TRUNCATES, DELETES].map(|words| printed.contains(words)),
             printed,
         )
     };
@@ -360,7 +360,7 @@ async fn six_failovers_in_a_row_lose_no_record_and_no_group_skips_one() {
     let mut active = &mut east;
     let mut passive = &mut west;
     let mut applications = start(active);
-    let mut before_way_back = BTreeSet::new();
+    let mut before_failback = BTreeSet::new();
     for failover in 1..=6 {
         memory.progress().await;
         let is_planned = failover % 2 == 1;
@@ -389,9 +389,9 @@ async fn six_failovers_in_a_row_lose_no_record_and_no_group_skips_one() {
             _ => None,
         };
         if failover == 6 {
-            before_way_back = passive.records("read_uncommitted").await;
+            before_failback = passive.records("read_uncommitted").await;
         }
-        let done = go_back(active, passive, policy).await;
+        let done = fail_back(active, passive, policy).await;
         // The last source may have died without any unmirrored record.
         if failover != 6 {
             assert_eq!(done, [failover == 2, failover == 4], "way back {failover}");
@@ -408,7 +408,7 @@ async fn six_failovers_in_a_row_lose_no_record_and_no_group_skips_one() {
     assert_eq!(passive.records("read_committed").await, committed);
     // The old source keeps the aborted records of its own clients. truemirror adds none.
     let aborted = &passive.records("read_uncommitted").await - &committed;
-    assert_eq!(&aborted - &before_way_back, BTreeSet::new());
+    assert_eq!(&aborted - &before_failback, BTreeSet::new());
     let kept: BTreeSet<usize> = active.log(TOPIC).await.into_values().collect();
     eventually!(
         "the groups have read every record",

@@ -57,7 +57,7 @@ async fn until_ready(directory: &Path, active: &str, topics: usize) {
     poll_until("status is green", async || {
         let status: Value =
             serde_json::from_str(&try_line(directory, "truemirror status --json").await?).unwrap();
-        let is_right = |one: &Value| {
+        let is_correct = |one: &Value| {
             one["source"]["active_topics"]
                 == if one["source"]["name"] == active {
                     topics
@@ -69,7 +69,7 @@ async fn until_ready(directory: &Path, active: &str, topics: usize) {
             .as_array()
             .unwrap()
             .iter()
-            .all(is_right)
+            .all(is_correct)
             .then_some(())
             .ok_or_else(|| status.to_string())
     })

@@ -20,7 +20,7 @@ use crate::support::kafka::ClusterOptions;
 use crate::support::operate::check;
 use crate::support::poll_until;
 use crate::support::producer::TestRecord;
-use crate::support::security::{Authority, PASSWORD, add_scram_user, with_tls};
+use crate::support::security::{PASSWORD, TestCa, add_scram_user, with_tls};
 use crate::support::segments::batches;
 use crate::support::shell::paste_as_super_user;
 use crate::support::status::scaled;
@@ -100,7 +100,7 @@ async fn topic_ids(pair: &Pair) -> BTreeSet<uuid::Uuid> {
 }
 
 /// Clients join within a second, and the transaction of a dead client ends soon.
-fn options(name: &str, authority: &Authority) -> ClusterOptions {
+fn options(name: &str, test_ca: &TestCa) -> ClusterOptions {
     let mut options = ClusterOptions {
         kafka_version: "4.4.0".into(),
         ..three_brokers(name)
@@ -122,12 +122,12 @@ fn options(name: &str, authority: &Authority) -> ClusterOptions {
     }
     with_tls(
         options,
-        &authority.issue("broker", &["127.0.0.1", "localhost"]),
+        &test_ca.issue("broker", &["127.0.0.1", "localhost"]),
     )
 }
 
 /// Creates the topics, grants the ACLs that `check` prints, and starts both mirrors.
-async fn prepare(pair: &mut Pair, authority: &Authority) {
+async fn prepare(pair: &mut Pair, test_ca: &TestCa) {
     let eu = &pair.active.kafka;
     let us = &pair.passive.kafka;
     for cluster in [eu, us] {
@@ -151,11 +151,11 @@ async fn prepare(pair: &mut Pair, authority: &Authority) {
     for (group, _) in GROUPS {
         commit(eu, group, &starts, "").await;
     }
-    let login = tls(authority) + &password("SCRAM-SHA-512", authority);
+    let login = tls(test_ca) + &password("SCRAM-SHA-512", test_ca);
     let files = pair.files(&names, &format!("protocol = \"SASL_SSL\"\n{login}"));
     let mut script = String::new();
     for text in &files {
-        let file = authority.directory().join("truemirror.toml");
+        let file = test_ca.directory().join("truemirror.toml");
         std::fs::write(&file, text).unwrap();
         let (code, printed) = check(&file, &["--grants", "--for", "switch"]).await;
         assert_eq!(code, Some(0), "{printed}");
@@ -313,8 +313,8 @@ async fn assert_only_new_bytes(pair: &mut Pair, work: &Work, log: &Log, counts: 
 #[tokio::test(flavor = "multi_thread")]
 async fn switches_in_a_row_lose_no_record_and_repeat_none() {
     let switches: usize = scaled(2, 20);
-    let authority = Authority::new("switches");
-    let mut pair = Pair::clusters(|name| options(name, &authority), "SASL_SSL").await;
+    let test_ca = TestCa::new("switches");
+    let mut pair = Pair::clusters(|name| options(name, &test_ca), "SASL_SSL").await;
     let login = java_login();
     let mut settings: Vec<&str> = login.iter().map(String::as_str).collect();
     settings.push("commit.interval.ms=300");
@@ -323,7 +323,7 @@ async fn switches_in_a_row_lose_no_record_and_repeat_none() {
         streams: Count::launch(TOPIC, COUNTS, &settings).await,
         written: BTreeMap::new(),
     };
-    Box::pin(prepare(&mut pair, &authority)).await;
+    Box::pin(prepare(&mut pair, &test_ca)).await;
     let ids = topic_ids(&pair).await;
     for round in 1..=switches {
         let part = async |pair: &mut Pair| switch_under_load(pair, &mut work, round).await;

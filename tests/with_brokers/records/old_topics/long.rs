@@ -199,7 +199,7 @@ async fn expired_offsets_are_filled_with_control_records_while_a_group_is_readin
 
 /// Kills truemirror and stops broker 3 while truemirror leads a partition of these `brokers`, and
 /// starts truemirror again.
-async fn lose_a_broker_in_a_turn(lent: &LentPair, topic: &str, brokers: &[i32]) -> Daemon {
+async fn lose_a_broker_in_a_takeover(lent: &LentPair, topic: &str, brokers: &[i32]) -> Daemon {
     let source = lent.source;
     let destination = lent.destination;
     source.create_topic(topic, 1, 1, COMPACTED).await;
@@ -232,7 +232,7 @@ async fn a_broker_that_died_during_a_takeover_blocks_nothing_and_is_not_elected(
     let lent = three_destinations().await;
     let topic = unique("old-stale");
     let destination = lent.destination;
-    let mut daemon = lose_a_broker_in_a_turn(&lent, &topic, &[2, 3]).await;
+    let mut daemon = lose_a_broker_in_a_takeover(&lent, &topic, &[2, 3]).await;
     arrives(lent.source, destination, &[&topic]).await;
     stop_and_time(&mut daemon, &topic, 1).await;
     produce(
@@ -285,7 +285,7 @@ async fn a_broker_that_stays_down_blocks_neither_a_bulk_fill_nor_a_stop() {
 async fn a_partition_with_only_truemirror_in_its_isr_gets_a_new_leader() {
     let lent = three_destinations().await;
     let topic = unique("old-alone");
-    let daemon = lose_a_broker_in_a_turn(&lent, &topic, &[3]).await;
+    let daemon = lose_a_broker_in_a_takeover(&lent, &topic, &[3]).await;
     lent.destination.start_again(3);
     wait_given_back(lent.destination, &topic).await;
     arrives(lent.source, lent.destination, &[&topic]).await;

@@ -341,7 +341,7 @@ async fn damaged(lent: &LentPair, change: fn(&mut [u8])) -> Case {
         answer.records = Some(batch.into());
     });
     let rule = Rule::on(FETCH, Action::ReplaceAnswer(changed));
-    lent.source.proxy().add_and_meet(rule).await;
+    lent.source.proxy().add_and_wait_until_applied(rule).await;
     produce(
         lent.source,
         &case.topic,

@@ -147,7 +147,7 @@ async fn an_unresponsive_source_makes_lag_unknown_and_a_destination_blocks_no_sh
 
     destination.proxy().set_mode_of_all(Mode::Mute);
     source.proxy().set_mode_of_all(Mode::Pass);
-    source.proxy().cut_connections(None);
+    source.proxy().close_connections(None);
     let behind = |status: &serde_json::Value| {
         partition(status, &topic, 0).is_some_and(|one| one["lag_records"] == 50)
     };

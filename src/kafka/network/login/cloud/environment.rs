@@ -47,7 +47,7 @@ pub(super) struct Endpoints {
 
 impl Environment {
     /// The variables of this process, and the real addresses. A test gets neither.
-    pub(super) fn of_process() -> Self {
+    pub(super) fn from_process_env() -> Self {
         const PREFIXES: [&str; 5] = ["AWS_", "CLOUDSDK_", "GCE_", "GOOGLE_", "HOME"];
         if !are_real_endpoints_allowed() {
             return Self::default();

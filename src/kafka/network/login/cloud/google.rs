@@ -68,12 +68,12 @@ pub(super) async fn token(
 
     let access = match credentials_file(environment).await? {
         Some(path) => {
-            let access = of_file(&path, environment, http, now).await;
+            let access = from_file(&path, environment, http, now).await;
             access.map_err(|error| error.at(&path.to_string_lossy()))?
         }
         None => {
             let origin = "Google's metadata server (GOOGLE_APPLICATION_CREDENTIALS is not set)";
-            let access = of_metadata(environment, http).await;
+            let access = from_metadata_server(environment, http).await;
             access.map_err(|error| error.at(origin))?
         }
     };
@@ -116,7 +116,7 @@ async fn credentials_file(environment: &Environment) -> Result<Option<PathBuf>, 
     Ok(existing(path).await)
 }
 
-async fn of_file(
+async fn from_file(
     path: &Path,
     environment: &Environment,
     http: &HttpClient,
@@ -199,7 +199,10 @@ fn user_of(response: &HttpResponse) -> Option<String> {
 }
 
 /// The access token of the service account of this machine or pod.
-async fn of_metadata(environment: &Environment, http: &HttpClient) -> Result<Access, TokenError> {
+async fn from_metadata_server(
+    environment: &Environment,
+    http: &HttpClient,
+) -> Result<Access, TokenError> {
     let server = match environment.get("GCE_METADATA_HOST") {
         Some(host) => format!("http://{host}"),
         None => environment.endpoints.google_metadata.clone(),

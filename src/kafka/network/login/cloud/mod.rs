@@ -29,7 +29,7 @@ impl Cloud {
     pub(super) fn new(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
         Self {
             provider: provider.clone(),
-            environment: Environment::of_process(),
+            environment: Environment::from_process_env(),
             // A request times out before the caller does, so that the error names the unresponsive
             // endpoint.
             http: token_client(None, whose, timeout / 2),

@@ -91,7 +91,7 @@ impl AesSha2 {
 
     fn mac(self, key: &[u8], usage: i32, purpose: u8, bytes: &[u8]) -> Vec<u8> {
         let key = self.derive(key, usage, purpose, self.mac_bytes());
-        self.cut_hmac(&key, bytes, self.mac_bytes())
+        self.truncated_hmac(&key, bytes, self.mac_bytes())
     }
 
     fn encryption_key(self, key: &[u8], usage: i32) -> Zeroizing<Vec<u8>> {
@@ -108,10 +108,10 @@ impl AesSha2 {
 
         let bits = (u32::from(length) * 8).to_be_bytes();
         let input = [COUNTER, &usage.to_be_bytes(), &[purpose, 0], &bits].concat();
-        Zeroizing::new(self.cut_hmac(key, &input, length))
+        Zeroizing::new(self.truncated_hmac(key, &input, length))
     }
 
-    fn cut_hmac(self, key: &[u8], bytes: &[u8], length: u8) -> Vec<u8> {
+    fn truncated_hmac(self, key: &[u8], bytes: &[u8], length: u8) -> Vec<u8> {
         let whole = hmac::sign(&hmac::Key::new(self.hash(), key), bytes);
         whole.as_ref().iter().copied().take(length.into()).collect()
     }

@@ -19,7 +19,7 @@ pub(super) struct Credentials {
 impl Credentials {
     /// Uses blocking file I/O.
     pub(super) fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
-        let conf = Krb5Conf::of_process();
+        let conf = Krb5Conf::from_process_env();
 
         let file = settings.file.display();
         let bytes = read_limited(&settings.file, LARGEST_KEYTAB_BYTES)

@@ -101,7 +101,7 @@ mod tests {
         ];
         for (lines, expected) in cases {
             let text = format!("[libdefaults]\n{}", lines.replace(" =", "_enctypes ="));
-            let conf = Krb5Conf::of_text(text.as_bytes());
+            let conf = Krb5Conf::from_text(text.as_bytes());
 
             let offered = [KdcRequest::Initial, KdcRequest::Service].map(|request| {
                 let types = Enctypes::of(&conf, request).unwrap().types;

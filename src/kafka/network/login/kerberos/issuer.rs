@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use truemirror_config::Keytab;
 use truemirror_host::wall_clock;
 
+use super::cached_ticket::{CachedTicket, NoTicket};
 use super::credentials::Credentials;
 use super::enctypes::KdcRequest;
 use super::kdc::{Answer, Kdcs, is_same_kdc};
-use super::kept_ticket::{KeptTicket, NoTicket};
-use super::messages::{self, Lookup, MessageError, Terms, Ticket, TicketRequest};
+use super::messages::{self, Lookup, MessageError, RequestParams, Ticket, TicketRequest};
 
 /// Breaks a cycle of KDCs that refer to each other.
 const MOST_REFERRALS: usize = 10;
@@ -27,7 +27,7 @@ pub(super) struct Issuer {
 }
 
 /// The lock is held during the request, so a wrong key causes only one rejection for all brokers.
-type GrantingTicket = Arc<tokio::sync::Mutex<KeptTicket>>;
+type GrantingTicket = Arc<tokio::sync::Mutex<CachedTicket>>;
 
 /// The requests for the ticket of one service.
 struct Search<'i> {
@@ -77,7 +77,7 @@ impl Issuer {
     }
 
     /// The cached ticket-granting ticket for `realm`. Runs `request` only if a new one is due.
-    async fn kept_or(
+    async fn cached_or(
         &self,
         realm: &str,
         request: impl Future<Output = Result<Ticket, NoTicket>> + Send,
@@ -103,14 +103,14 @@ impl Search<'_> {
         let granting = if realm == self.credentials.account.realm {
             self.our_granting_ticket().await?
         } else {
-            self.issuer.kept_or(realm, self.cross_to(realm)).await?
+            self.issuer.cached_or(realm, self.cross_to(realm)).await?
         };
         self.follow_referrals(service, granting).await
     }
 
     async fn our_granting_ticket(&self) -> Result<Ticket, NoTicket> {
         let realm = &self.credentials.account.realm;
-        self.issuer.kept_or(realm, self.authenticate()).await
+        self.issuer.cached_or(realm, self.authenticate()).await
     }
 
     /// Gets a ticket-granting ticket with a key of the keytab.
@@ -236,11 +236,11 @@ impl Search<'_> {
 
     async fn ask(&self, kdcs: &[String], message: &[u8]) -> Result<Answer, NoTicket> {
         let answer = self.issuer.kdcs.ask(kdcs, message).await;
-        answer.map_err(NoTicket::KdcsSilent)
+        answer.map_err(NoTicket::KdcsUnresponsive)
     }
 
-    fn terms(&self, request: KdcRequest) -> Result<Terms, NoTicket> {
-        Ok(Terms {
+    fn terms(&self, request: KdcRequest) -> Result<RequestParams, NoTicket> {
+        Ok(RequestParams {
             key_types: self
                 .credentials
                 .key_types(request)

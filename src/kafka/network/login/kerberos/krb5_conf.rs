@@ -39,7 +39,7 @@ impl Setting {
 
 impl Krb5Conf {
     /// Uses blocking file I/O.
-    pub(super) fn of_process() -> Self {
+    pub(super) fn from_process_env() -> Self {
         let paths = std::env::var("KRB5_CONFIG");
         Self::read(paths.as_deref().unwrap_or("/etc/krb5.conf"))
     }
@@ -84,7 +84,7 @@ impl Krb5Conf {
         // A comment may have any encoding.
         let text: Cow<'_, str> = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
 
-        let mut place = Place::default();
+        let mut place = ParserPosition::default();
         for line in text.lines().map(str::trim) {
             match line.split_once(char::is_whitespace) {
                 Some(("include" | "includedir", path)) => self.include(Path::new(path.trim())),
@@ -168,14 +168,14 @@ fn included_files(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
 
 /// The parser's position within one file.
 #[derive(Default)]
-struct Place<'t> {
+struct ParserPosition<'t> {
     section: String,
     open_blocks: Vec<&'t str>,
     /// The name of the block that the next `{` opens, which may be on the next line.
     last_key: &'t str,
 }
 
-impl<'t> Place<'t> {
+impl<'t> ParserPosition<'t> {
     fn read_line(&mut self, mut line: &'t str) -> Option<Setting> {
         loop {
             if let Some(header) = line.strip_prefix('[') {
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     impl Krb5Conf {
-        pub(in super::super) fn of_text(text: &[u8]) -> Self {
+        pub(in super::super) fn from_text(text: &[u8]) -> Self {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(file.path(), text).unwrap();
             Self::read(file.path().to_str().unwrap())
@@ -249,7 +249,7 @@ mod tests {
         ] {
             let text = [b"# Z\xfcrich\n[realms]\n", realms.as_bytes()].concat();
             assert_eq!(
-                Krb5Conf::of_text(&text).kdcs("B"),
+                Krb5Conf::from_text(&text).kdcs("B"),
                 ["b:88", "c"],
                 "{realms}"
             );
@@ -266,7 +266,7 @@ mod tests {
         }
 
         let text = format!("includedir {at}\ninclude {at}/gone\ninclude {at}/by.name");
-        let conf = Krb5Conf::of_text(text.as_bytes());
+        let conf = Krb5Conf::from_text(text.as_bytes());
         assert_eq!(conf.kdcs("R"), ["a", "b.conf", "by.name"]);
         assert_eq!(conf.unread.len(), 1);
         assert!(conf.unread[0].starts_with(&format!("{at}/gone cannot be read")));
@@ -274,8 +274,9 @@ mod tests {
 
     #[test]
     fn the_longest_match_gives_the_realm_of_a_host() {
-        let conf =
-            Krb5Conf::of_text(b"[domain_realm]\nexample = A\n.eu.example = B\none.eu.example = C");
+        let conf = Krb5Conf::from_text(
+            b"[domain_realm]\nexample = A\n.eu.example = B\none.eu.example = C",
+        );
         for (host, realm) in [
             ("one.eu.example", Some("C")),
             ("two.eu.example", Some("B")),

@@ -338,7 +338,7 @@ pub(super) struct TicketRequest {
 }
 
 /// The parameters that every request to a KDC contains.
-pub(super) struct Terms {
+pub(super) struct RequestParams {
     /// The preferred type comes first.
     pub(super) key_types: Vec<KeyType>,
     pub(super) now: SystemTime,
@@ -353,7 +353,7 @@ pub(super) enum Lookup {
     AnyRealm,
 }
 
-fn request_body(service: &str, realm: &str, terms: &Terms) -> Result<KdcReqBody> {
+fn request_body(service: &str, realm: &str, terms: &RequestParams) -> Result<KdcReqBody> {
     let kinds = terms.key_types.iter();
     let kinds: Vec<IntegerAsn1> = kinds.map(|kind| integer(kind.number())).collect();
 
@@ -386,7 +386,7 @@ fn request(kind: u8, body: &KdcReqBody, proof_kind: u8, proof: &impl Serialize) 
     })
 }
 
-fn initial_body(client: &str, realm: &str, terms: &Terms) -> Result<KdcReqBody> {
+fn initial_body(client: &str, realm: &str, terms: &RequestParams) -> Result<KdcReqBody> {
     Ok(KdcReqBody {
         cname: present(principal(client)?),
         ..request_body(&granting_service(realm), realm, terms)?
@@ -395,7 +395,11 @@ fn initial_body(client: &str, realm: &str, terms: &Terms) -> Result<KdcReqBody> 
 
 /// An AS-REQ without pre-authentication, which a KDC does not count as a failed attempt.
 /// [`named_key_types`] reads the response.
-pub(super) fn key_type_question(client: &str, realm: &str, terms: &Terms) -> Result<Vec<u8>> {
+pub(super) fn key_type_question(
+    client: &str,
+    realm: &str,
+    terms: &RequestParams,
+) -> Result<Vec<u8>> {
     Ok(to_vec(&AsReq::from(KdcReq {
         pvno: integer(PROTOCOL_VERSION),
         msg_type: integer(AS_REQ_MSG_TYPE),
@@ -440,7 +444,12 @@ pub(super) fn is_out_of_service(response: &[u8]) -> bool {
 impl TicketRequest {
     /// The request for a ticket-granting ticket (AS-REQ), with the encrypted time as a proof of the
     /// key.
-    pub(super) fn initial(client: &str, realm: &str, key: Key, mut terms: Terms) -> Result<Self> {
+    pub(super) fn initial(
+        client: &str,
+        realm: &str,
+        key: Key,
+        mut terms: RequestParams,
+    ) -> Result<Self> {
         // The KDC encrypts its response with the first type.
         terms.key_types.sort_by_key(|kind| *kind != key.kind);
         let body = initial_body(client, realm, &terms)?;
@@ -467,7 +476,7 @@ impl TicketRequest {
         realm: &str,
         lookup: Lookup,
         granting: &Ticket,
-        terms: &Terms,
+        terms: &RequestParams,
     ) -> Result<Self> {
         let mut body = request_body(service, realm, terms)?;
         if lookup == Lookup::AnyRealm {

@@ -3,11 +3,11 @@
 //! connection that the caller has opened.
 
 mod aes_sha2;
+mod cached_ticket;
 mod credentials;
 mod enctypes;
 mod issuer;
 mod kdc;
-mod kept_ticket;
 mod key;
 mod keytab;
 mod krb5_conf;
@@ -27,10 +27,10 @@ use truemirror_config::{KerberosLogin, Keytab};
 use truemirror_host::wall_clock;
 use truemirror_wire::api::sasl::SaslAuthenticateResponse;
 
+use self::cached_ticket::{CachedTicket, NoTicket};
 use self::credentials::Credentials;
 use self::enctypes::KdcRequest;
 use self::issuer::Issuer;
-use self::kept_ticket::{KeptTicket, NoTicket};
 use self::messages::{MessageError, Ticket};
 use super::{Exchange, LoginError};
 
@@ -45,7 +45,7 @@ pub(super) struct Kerberos {
 /// The ticket for one host, and the last request for it.
 #[derive(Default)]
 struct Service {
-    kept: Arc<Mutex<KeptTicket>>,
+    kept: Arc<Mutex<CachedTicket>>,
     request: Option<Request>,
 }
 
@@ -61,7 +61,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Request {
-    fn start(issuer: Arc<Issuer>, service: String, kept: Arc<Mutex<KeptTicket>>) -> Self {
+    fn start(issuer: Arc<Issuer>, service: String, kept: Arc<Mutex<CachedTicket>>) -> Self {
         let ended = CancellationToken::new();
         let end = ended.clone().drop_guard();
 
@@ -81,7 +81,7 @@ impl Request {
 }
 
 #[truemirror_host::boxed]
-async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<KeptTicket>) {
+async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<CachedTicket>) {
     let requested_at = Instant::now();
     let outcome = issuer.ticket_for(service).await;
 
@@ -137,7 +137,7 @@ impl Kerberos {
     }
 
     /// Describes the KDCs that an authentication without a ticket is waiting for.
-    pub(super) fn kdcs_in_words(&self) -> String {
+    pub(super) fn describe_kdcs(&self) -> String {
         let names = self.issuer.kdcs.names();
         if names.is_empty() {
             return "the keytab and krb5.conf".to_owned();
@@ -178,7 +178,7 @@ impl Kerberos {
             .map(|request| request.ended.clone())
     }
 
-    fn kept(&self, service: &str) -> Arc<Mutex<KeptTicket>> {
+    fn kept(&self, service: &str) -> Arc<Mutex<CachedTicket>> {
         let mut services = lock(&self.services);
         Arc::clone(&services.entry(service.to_owned()).or_default().kept)
     }
@@ -186,7 +186,7 @@ impl Kerberos {
     fn ticket(&self, service: &str) -> Result<Ticket, LoginError> {
         let ticket = lock(&self.kept(service)).ticket(Instant::now()).cloned();
         ticket.map_err(|reason| match reason {
-            NoTicket::KdcsSilent(failures) => LoginError::NoKdc {
+            NoTicket::KdcsUnresponsive(failures) => LoginError::NoKdc {
                 principal: self.issuer.principal.clone(),
                 failures,
             },
@@ -212,7 +212,7 @@ impl Kerberos {
         // A broker that rejects the ticket may have a new key, so the next attempt gets a new
         // ticket.
         if matches!(offer, Err(LoginError::Message(_))) {
-            *lock(&self.kept(&service)) = KeptTicket::default();
+            *lock(&self.kept(&service)) = CachedTicket::default();
         }
 
         let answer = login_key

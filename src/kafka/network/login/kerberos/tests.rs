@@ -11,10 +11,10 @@ use tokio::time::{Instant, timeout};
 use truemirror_config::Keytab;
 
 use super::aes_sha2::AesSha2;
-use super::kept_ticket::{KeptTicket, NoTicket};
+use super::cached_ticket::{CachedTicket, NoTicket};
 use super::key::{Key, KeyType};
 use super::messages::{
-    LoginKey, Lookup, MessageError, Terms, Ticket, TicketRequest, named_key_types,
+    LoginKey, Lookup, MessageError, RequestParams, Ticket, TicketRequest, named_key_types,
 };
 use super::{Kerberos, keytab, lock, service_name};
 use crate::network::errors::LoginError;
@@ -50,8 +50,8 @@ fn key_in(keytab_name: &str) -> Key {
     account.unwrap().keys.remove(0)
 }
 
-fn terms(nonce: u32) -> Terms {
-    Terms {
+fn terms(nonce: u32) -> RequestParams {
+    RequestParams {
         key_types: vec![KeyType::Aes256Sha1, KeyType::Aes128Sha1],
         now: time_of_recording(),
         nonce,
@@ -263,9 +263,9 @@ fn a_ticket_is_renewed_after_half_its_lifetime_and_used_until_it_expires() {
     let start = Instant::now();
     let after = |seconds| start + Duration::from_secs(seconds);
     let refusal = NoTicket::Other("refused".to_owned());
-    let silence = NoTicket::KdcsSilent("a: timed out".to_owned());
+    let silence = NoTicket::KdcsUnresponsive("a: timed out".to_owned());
 
-    let mut kept = KeptTicket::default();
+    let mut kept = CachedTicket::default();
     assert!(kept.needs_request(start));
     kept.take(Ok(service_ticket()), start, after(5), 0.0);
     assert!(!kept.needs_request(after(299)));
@@ -292,12 +292,12 @@ fn background_renewal_retries_an_unresponsive_kdc_and_stops_on_rejection_or_expi
     let start = Instant::now();
     let after = |seconds| start + Duration::from_secs(seconds);
 
-    let mut kept = KeptTicket::default();
+    let mut kept = CachedTicket::default();
     assert_eq!(kept.next_renewal(start), None);
     kept.take(Ok(service_ticket()), start, start, 0.0);
     assert_eq!(kept.next_renewal(start), Some(after(300)));
 
-    let silence = NoTicket::KdcsSilent(String::new());
+    let silence = NoTicket::KdcsUnresponsive(String::new());
     kept.take(Err(silence), after(300), after(310), 0.0);
     assert_eq!(kept.next_renewal(after(310)), Some(after(340)));
     assert_eq!(kept.next_renewal(after(570)), None);
@@ -386,13 +386,13 @@ fn aes_with_sha2_matches_the_test_vectors_of_rfc_8009() {
 }
 
 /// A Kerberos client whose only KDC accepts connections but never responds.
-struct SilentRealm {
+struct UnresponsiveRealm {
     kerberos: Kerberos,
     kdc: TcpListener,
     _keytab: NamedTempFile,
 }
 
-impl SilentRealm {
+impl UnresponsiveRealm {
     async fn new(limit: Duration) -> Self {
         let kdc = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let file = NamedTempFile::new().unwrap();
@@ -413,7 +413,7 @@ impl SilentRealm {
 
 #[tokio::test]
 async fn a_valid_ticket_is_used_without_waiting_for_any_pending_kdc_request() {
-    let realm = SilentRealm::new(Duration::from_secs(3_600)).await;
+    let realm = UnresponsiveRealm::new(Duration::from_secs(3_600)).await;
     let mut ticket = service_ticket();
     ticket.lifetime = Duration::from_secs(30);
     let requested_at = Instant::now().checked_sub(ticket.lifetime / 2).unwrap();
@@ -432,7 +432,7 @@ async fn a_valid_ticket_is_used_without_waiting_for_any_pending_kdc_request() {
 
 #[tokio::test]
 async fn the_authentication_error_names_the_unresponsive_kdc() {
-    let realm = SilentRealm::new(Duration::from_millis(10)).await;
+    let realm = UnresponsiveRealm::new(Duration::from_millis(10)).await;
     let address = realm.kdc.local_addr().unwrap();
 
     let error = realm.kerberos.prepare("broker:9092").await.unwrap_err();
@@ -440,7 +440,7 @@ async fn the_authentication_error_names_the_unresponsive_kdc() {
         panic!("{error:?}");
     };
     assert_eq!(failures, format!("{address}: timed out"));
-    assert_eq!(realm.kerberos.kdcs_in_words(), format!("the KDC {address}"));
+    assert_eq!(realm.kerberos.describe_kdcs(), format!("the KDC {address}"));
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl Life<'_> {
 
         let partition = if chance(50) && self.used["t0"].side == side {
             let count = cluster.state().topics["t0"].partitions.len();
-            cluster.change(|state| state.widen("t0", count + 1));
+            cluster.change(|state| state.add_partitions_up_to("t0", count + 1));
             TopicPartition::new("t0", count.try_into().unwrap())
         } else {
             let name = format!("t-late{}", self.steps);
@@ -224,7 +224,7 @@ impl Life<'_> {
             // The mirror may not have seen the topic's configs before the disaster.
             used.retention_ms = retention_ms(cluster, name);
             // The last ACL changes may not have been synced.
-            used.rights.clear();
+            used.read_acls.clear();
         }
 
         for name in self.used.keys() {

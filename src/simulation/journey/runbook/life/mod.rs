@@ -37,7 +37,7 @@ struct Used {
     /// the applications have written since.
     records: RefCell<Numbers>,
     /// The Read ACLs of consumers, and whether each is currently granted.
-    rights: BTreeMap<AclRule, bool>,
+    read_acls: BTreeMap<AclRule, bool>,
     /// The records of the first partition that the retention of a standby has removed, with their
     /// offsets. The other cluster must keep them.
     dropped: BTreeMap<u64, i64>,
@@ -223,12 +223,12 @@ impl<'w> Life<'w> {
                         state
                             .topics
                             .contains_key(name)
-                            .then(|| state.widen(name, count))
+                            .then(|| state.add_partitions_up_to(name, count))
                     });
                     pause().await;
                 }
             }
-            4 | 5 => self.change_right(name),
+            4 | 5 => self.toggle_read_acl(name),
             6 => {
                 info!(side, name, "an administrator deletes a group");
                 cluster.state().groups.remove(name);
@@ -302,7 +302,7 @@ impl<'w> Life<'w> {
                 side,
                 id,
                 records: RefCell::default(),
-                rights: BTreeMap::new(),
+                read_acls: BTreeMap::new(),
                 dropped: BTreeMap::new(),
                 retention_ms: retention::retention_ms(&clusters[side], name),
                 last_commit: Cell::default(),
@@ -318,7 +318,7 @@ impl<'w> Life<'w> {
                         .partition(name, 0)
                         .unwrap()
                         .log
-                        .start_anew(one_of(&[3, 700]))
+                        .truncate_fully_and_start_at(one_of(&[3, 700]))
                 });
             }
             self.write(name, side);
@@ -387,11 +387,11 @@ impl<'w> Life<'w> {
         written
     }
 
-    fn change_right(&mut self, name: &str) {
+    fn toggle_read_acl(&mut self, name: &str) {
         let used = self.used.get_mut(name).unwrap();
         let acls = &mut self.world.clusters[used.side].state().acls;
         let granted = used
-            .rights
+            .read_acls
             .iter()
             .find(|(_, has)| **has)
             .map(|(rule, _)| rule.clone());
@@ -404,7 +404,7 @@ impl<'w> Life<'w> {
 
         let has = !acls.remove(&rule) && acls.insert(rule.clone());
         info!(used.side, %rule, has, "an administrator changes a right");
-        used.rights.insert(rule, has);
+        used.read_acls.insert(rule, has);
     }
 
     async fn rebuild(&mut self, side: usize) {
@@ -541,7 +541,7 @@ impl<'w> Life<'w> {
                 "{name} is in use, and has lost records: {removed:?}"
             );
 
-            for (rule, has) in &used.rights {
+            for (rule, has) in &used.read_acls {
                 assert_eq!(
                     state.acls.contains(rule),
                     *has,

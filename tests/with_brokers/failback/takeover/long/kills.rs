@@ -8,11 +8,11 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
-use crate::failback::recreate::RESTRAINED;
+use crate::failback::recreate::REPAIR_GUARD_MESSAGE;
 use crate::support::HANG;
 use crate::support::kafka::CONTROLLER_ID;
 use crate::support::operate::topic_command;
-use crate::support::status::{count, hold_to, seed};
+use crate::support::status::{check_time_limit, count, seed};
 
 const PARTITIONS: i32 = 4;
 
@@ -26,7 +26,7 @@ async fn recover_if_asked(daemon: &mut Daemon, topic: &str) {
     if daemon
         .status()
         .await
-        .is_ok_and(|status| status.to_string().contains(RESTRAINED))
+        .is_ok_and(|status| status.to_string().contains(REPAIR_GUARD_MESSAGE))
     {
         topic_command(daemon, "recover", topic).await;
     }
@@ -151,7 +151,7 @@ async fn kills_during_a_takeover_leave_all_partitions_writable_and_lose_no_recor
         }
         wait_writable(brokers, &topic, victim).await;
         let what = format!("round {round}: node {victim} killed with {held} partitions taken over");
-        hold_to(LIMIT, &format!("{what}, writable"), killed.elapsed());
+        check_time_limit(LIMIT, &format!("{what}, writable"), killed.elapsed());
         brokers.start_all();
         poll_until("all is MIRRORING", async || {
             if round == 0 {

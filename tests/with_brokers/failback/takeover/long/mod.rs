@@ -80,7 +80,7 @@ async fn a_takeover_works_with_brokers_that_cannot_cordon_log_directories() {
         kafka_version: "4.0.0".into(),
         ..KafkaOptions::three_brokers("takeover-old")
     };
-    cut_some(&KafkaCluster::start(options).await).await;
+    truncate_three_partitions(&KafkaCluster::start(options).await).await;
 }
 
 /// The old source has records that nobody has mirrored, and the new one has others.

@@ -32,8 +32,8 @@ async fn place(brokers: &KafkaCluster, partitions: i32, factor: i16) -> (String,
         .with_timeout_ms(10_000);
     let response = brokers.admin(7, &request).await;
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
-    let is_on_us = replicas(brokers, &name).await.concat().contains(&US);
-    (name, is_on_us)
+    let is_on_truemirror = replicas(brokers, &name).await.concat().contains(&US);
+    (name, is_on_truemirror)
 }
 
 /// Each partition has a leader, and a replica on each real broker and on no other.
@@ -61,8 +61,8 @@ async fn replicas_are_moved_off_truemirror_if_an_unfinalized_upgrade_prevents_co
     let mut cut = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     let held = hold_at(brokers, ELECT_LEADERS, &mut cut).await;
     // truemirror is the only replica of some partitions, so they have no leader afterwards.
-    let (other, is_on_us) = place(brokers, 4, 1).await;
-    assert!(is_on_us);
+    let (other, is_on_truemirror) = place(brokers, 4, 1).await;
+    assert!(is_on_truemirror);
     drop(held);
     cut.await.unwrap();
     assert_on_real_brokers(brokers, &other).await;
@@ -86,11 +86,14 @@ async fn replicas_placed_on_truemirror_while_it_is_fenced_are_moved_to_real_brok
     let (topic, cuts) = five_records(brokers, &cluster).await;
     let mut cut = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     let held = hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, &mut cut).await;
-    let (_, is_on_us) = place(brokers, 3, 3).await;
-    assert!(!is_on_us, "the rack of truemirror attracts replicas");
+    let (_, is_on_truemirror) = place(brokers, 3, 3).await;
+    assert!(
+        !is_on_truemirror,
+        "the rack of truemirror attracts replicas"
+    );
     // No rack helps if a topic has more replicas than the cluster has brokers.
-    let (wide, is_on_us) = place(brokers, 1, 4).await;
-    assert!(is_on_us);
+    let (wide, is_on_truemirror) = place(brokers, 1, 4).await;
+    assert!(is_on_truemirror);
     drop(held);
     cut.await.unwrap();
     assert_on_real_brokers(brokers, &wide).await;
@@ -101,8 +104,8 @@ async fn replicas_placed_on_truemirror_while_it_is_fenced_are_moved_to_real_brok
     let (topic, cuts) = five_records(brokers, &cluster).await;
     let dying = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
     drop(hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, dying).await);
-    let (wide, is_on_us) = place(brokers, 1, 4).await;
-    assert!(is_on_us);
+    let (wide, is_on_truemirror) = place(brokers, 1, 4).await;
+    assert!(is_on_truemirror);
     eventually!(
         "the held request has its effect",
         [shown = brokers.partitions(&topic).await?],

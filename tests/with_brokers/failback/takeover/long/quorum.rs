@@ -17,7 +17,7 @@ const BROKER_ID_NOT_REGISTERED: i16 = 102;
 /// Returns the active controller, once all others except `absent` respond with NOT_CONTROLLER.
 /// Fails if truemirror is still registered. Unlike a broker's metadata, the controller's response
 /// is never stale.
-async fn active_without_us(brokers: &KafkaCluster, absent: Option<i32>) -> i32 {
+async fn active_controller_without_truemirror(brokers: &KafkaCluster, absent: Option<i32>) -> i32 {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(US));
     poll_until("one controller is active", async || {
         let mut active = Vec::new();
@@ -62,7 +62,7 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
         (ALTER_PARTITION_REASSIGNMENTS, false),
     ] {
         let (topic, cuts) = five_records(brokers, &cluster).await;
-        let active = active_without_us(brokers, None).await;
+        let active = active_controller_without_truemirror(brokers, None).await;
         let mut cut = Box::pin(takeover.cut(&cuts, ALWAYS_PERMITTED));
         let held = hold_at(brokers, api_key, &mut cut).await;
         match freezes {
@@ -74,7 +74,7 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
         eprintln!("request {api_key}, controller {active} frozen {freezes}: {outcome:?}");
         let is_refused = matches!(outcome, Err(TakeoverError::Refused(_)));
         assert!(!is_refused, "{outcome:?}");
-        active_without_us(brokers, Some(active)).await;
+        active_controller_without_truemirror(brokers, Some(active)).await;
         // The daemon retries in the same way. The old controller is still down.
         poll_until("the log is cut", async || {
             let healed = takeover.heal(&[topic.as_str().into()]).await;

@@ -6,14 +6,14 @@ use super::*;
 use crate::commands::init::with_own_names;
 use crate::support::operate::offline;
 use crate::support::process::free_port;
-use crate::support::security::{Authority, PASSWORD, secret_file, with_mutual_tls, with_sasl};
+use crate::support::security::{PASSWORD, TestCa, secret_file, with_mutual_tls, with_sasl};
 use crate::support::settings::Settings;
 use crate::support::status::wait_failed;
 use crate::support::steps::{end_of, reconfigure};
 
 /// Starts one broker with a secured inter-broker listener. It is the follower while truemirror
 /// leads.
-async fn broker(protocol: &str, mechanism: &str, authority: &Authority) -> KafkaCluster {
+async fn broker(protocol: &str, mechanism: &str, test_ca: &TestCa) -> KafkaCluster {
     let module = match mechanism {
         "PLAIN" => "plain.PlainLoginModule",
         _ => "scram.ScramLoginModule",
@@ -29,8 +29,8 @@ async fn broker(protocol: &str, mechanism: &str, authority: &Authority) -> Kafka
         client_protocol: protocol.into(),
         ..KafkaOptions::new("takeover-secured")
     };
-    let identity = authority.issue("broker", &["127.0.0.1"]);
-    let options = with_sasl(with_mutual_tls(options, &identity, authority))
+    let identity = test_ca.issue("broker", &["127.0.0.1"]);
+    let options = with_sasl(with_mutual_tls(options, &identity, test_ca))
         .with("inter.broker.listener.name", "CLIENT")
         .with("sasl.mechanism.inter.broker.protocol", mechanism)
         .with(&key, &login);
@@ -39,24 +39,24 @@ async fn broker(protocol: &str, mechanism: &str, authority: &Authority) -> Kafka
 
 /// With a wrong certificate or password, nothing is removed and the reason is reported. With the
 /// right ones, the log is truncated.
-async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
+async fn truncate_with_security(protocol: &str, mechanism: &str, remedy: &str) {
     let (source, _) = shared_pair().await;
-    let authority = Authority::new("brokers");
-    let brokers = &broker(protocol, mechanism, &authority).await;
+    let test_ca = TestCa::new("brokers");
+    let brokers = &broker(protocol, mechanism, &test_ca).await;
     let topic = unique("cut-secured");
     for (cluster, seed, count) in [(source, 1, 20), (brokers, 2, 5)] {
         cluster.create_topic(&topic, 1, 1, &[]).await;
         produce(cluster, &topic, 0, &records(seed, count)).await;
     }
     let tables = |host, password| {
-        let identity = authority.issue("truemirror", &[host]);
+        let identity = test_ca.issue("truemirror", &[host]);
         format!(
             "[destination.takeover.tls]\ncert_file = {:?}\nkey_file = {:?}\nclient_ca_file = {:?}\n\
              [destination.takeover.sasl]\nusername = \"mirror\"\npassword_file = {:?}\n",
             identity.cert_file,
             identity.key_file,
-            authority.ca_file(),
-            secret_file(authority.directory(), password),
+            test_ca.ca_file(),
+            secret_file(test_ca.directory(), password),
         )
     };
     let wrong = match protocol {
@@ -85,12 +85,12 @@ async fn cut_behind(protocol: &str, mechanism: &str, remedy: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_takeover_works_with_mutual_tls_between_brokers() {
-    cut_behind("SSL", "PLAIN", "correct [destination.takeover.tls]").await;
+    truncate_with_security("SSL", "PLAIN", "correct [destination.takeover.tls]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_takeover_works_with_tls_and_scram_between_brokers() {
-    cut_behind(
+    truncate_with_security(
         "SASL_SSL",
         "SCRAM-SHA-512",
         "correct [destination.takeover.sasl]",
@@ -100,7 +100,7 @@ async fn a_takeover_works_with_tls_and_scram_between_brokers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_takeover_works_with_sasl_plain_between_brokers() {
-    cut_behind(
+    truncate_with_security(
         "SASL_PLAINTEXT",
         "PLAIN",
         "correct [destination.takeover.sasl]",
@@ -111,15 +111,15 @@ async fn a_takeover_works_with_sasl_plain_between_brokers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn init_reports_missing_takeover_settings_and_writes_a_config_that_can_truncate() {
     let (source, _) = shared_pair().await;
-    let authority = Authority::new("brokers");
-    let brokers = &broker("SASL_SSL", "SCRAM-SHA-512", &authority).await;
+    let test_ca = TestCa::new("brokers");
+    let brokers = &broker("SASL_SSL", "SCRAM-SHA-512", &test_ca).await;
     let topic = unique("cut-init");
     for (cluster, seed, count) in [(source, 1, 20), (brokers, 2, 5)] {
         cluster.create_topic(&topic, 1, 1, &[]).await;
         produce(cluster, &topic, 0, &records(seed, count)).await;
     }
 
-    let file = authority.directory().join("truemirror.toml");
+    let file = test_ca.directory().join("truemirror.toml");
     let init = async |keys: &[String]| {
         let mut arguments = vec![
             format!("--source={}", source.bootstrap()),
@@ -144,8 +144,8 @@ async fn init_reports_missing_takeover_settings_and_writes_a_config_that_can_tru
         assert!(printed.contains(key), "{printed}");
     }
 
-    let identity = authority.issue("truemirror", &["127.0.0.1"]);
-    let password = secret_file(authority.directory(), PASSWORD);
+    let identity = test_ca.issue("truemirror", &["127.0.0.1"]);
+    let password = secret_file(test_ca.directory(), PASSWORD);
     let (code, printed) = init(&[
         format!("bind=127.0.0.1:{}", free_port()),
         format!("tls.cert_file={}", identity.cert_file.display()),

@@ -92,7 +92,7 @@ pub(super) fn choose(
 ) -> Result<Chain, String> {
     let mut chain = match &login.profile {
         Some(name) => {
-            of_profile(name, environment, profiles)?.ok_or_else(|| without_credentials(name))?
+            from_profile(name, environment, profiles)?.ok_or_else(|| without_credentials(name))?
         }
         None => first_configured(environment, profiles)?,
     };
@@ -123,7 +123,7 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
 
     let default = profiles.get("default").map(|_| "default");
     if let Some(name) = environment.get("AWS_PROFILE").or(default)
-        && let Some(chain) = of_profile(name, environment, profiles)?
+        && let Some(chain) = from_profile(name, environment, profiles)?
     {
         return Ok(chain);
     }
@@ -142,7 +142,7 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
 
 /// Follows `source_profile` to a profile with credentials. `None` if the first profile has other
 /// settings only.
-fn of_profile(
+fn from_profile(
     first: &str,
     environment: &Environment,
     profiles: &Profiles,

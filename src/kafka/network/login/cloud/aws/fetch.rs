@@ -46,7 +46,7 @@ impl Fetcher<'_> {
                     command: "in credential_process".to_owned(),
                     words,
                 })?;
-                of_json(printed.expose())
+                from_json(printed.expose())
             }
             CredentialsOrigin::WebIdentity { role, token_file } => {
                 let token = read_file(token_file).await?;
@@ -66,7 +66,7 @@ impl Fetcher<'_> {
                 if let Some(token) = &token {
                     headers.push(("authorization", token.expose().trim()));
                 }
-                of_json(self.get(url, &headers).await?.text())
+                from_json(self.get(url, &headers).await?.text())
             }
             CredentialsOrigin::Instance { url } => self.instance(url).await,
         }
@@ -98,7 +98,7 @@ impl Fetcher<'_> {
         let query = signer.query("sts", host, uri.path(), &parameters);
         let url = Zeroizing::new(format!("{}?{}", self.sts, *query));
 
-        of_sts(&self.http.send(Method::GET, &url, &[], "").await?)
+        from_sts_response(&self.http.send(Method::GET, &url, &[], "").await?)
     }
 
     async fn web_identity(&self, role: &Role, token: &Secret) -> Result<Credentials, TokenError> {
@@ -110,7 +110,7 @@ impl Fetcher<'_> {
             ("WebIdentityToken", token.expose().trim()),
         ]);
         let response = self.http.send(Method::POST, self.sts, &[FORM], &body).await;
-        of_sts(&response?)
+        from_sts_response(&response?)
     }
 
     /// Uses IMDSv2: opens a session, then reads the name of the instance's role, then its
@@ -127,7 +127,7 @@ impl Fetcher<'_> {
         let role = listed.text().lines().next().unwrap_or_default();
 
         let url = format!("{roles}{role}");
-        of_json(self.get(&url, &headers).await?.text())
+        from_json(self.get(&url, &headers).await?.text())
     }
 
     async fn get(&self, url: &str, headers: &[(&str, &str)]) -> Result<HttpResponse, TokenError> {
@@ -147,7 +147,7 @@ struct Document {
     expiration: Option<String>,
 }
 
-fn of_json(text: &str) -> Result<Credentials, TokenError> {
+fn from_json(text: &str) -> Result<Credentials, TokenError> {
     // The parser's error can quote a secret.
     let document: Document = serde_json::from_str(text).map_err(|_| without_keys())?;
     let session_token = document.session_token.filter(|token| !token.is_empty());
@@ -159,7 +159,7 @@ fn of_json(text: &str) -> Result<Credentials, TokenError> {
     })
 }
 
-fn of_sts(response: &HttpResponse) -> Result<Credentials, TokenError> {
+fn from_sts_response(response: &HttpResponse) -> Result<Credentials, TokenError> {
     let xml = response.text();
     if !response.status.is_success() {
         let words = match (element(xml, "Code"), element(xml, "Message")) {

@@ -30,7 +30,7 @@ pub(crate) fn copied_offsets(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Re
     })
 }
 
-pub(crate) fn first_copy_finding(
+pub(crate) fn initial_sync_finding(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,
     unchecked: &mut Unchecked,
@@ -43,7 +43,7 @@ pub(crate) fn first_copy_finding(
             && let Some(rest @ 1..) = unchecked.known_of(
                 INITIAL_SYNC,
                 &topic,
-                rest_of_first_copy(facts, &topic, &first_ends),
+                rest_of_initial_sync(facts, &topic, &first_ends),
             )
         {
             missing = missing.saturating_add(rest);
@@ -67,7 +67,7 @@ pub(crate) fn first_copy_finding(
 }
 
 /// How many offsets the copy is still missing below the source's initial end offsets.
-fn rest_of_first_copy(
+fn rest_of_initial_sync(
     facts: &MirrorFacts<'_>,
     topic: &Arc<str>,
     first_ends: &OffsetsByPartition,

@@ -6,7 +6,7 @@ use crate::side::BySide;
 
 /// The facts about a destination topic that differs from its source.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Difference {
+pub struct DivergenceFacts {
     /// The first different offset of a partition.
     pub offset: i64,
     /// A client has written the record at this offset.
@@ -37,7 +37,7 @@ pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
 
 /// Why a topic is not repaired until an operator decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Restraint {
+pub enum RepairGuard {
     /// Clients are writing to the destination topic.
     Written,
     /// A client has written to it again since its last repair.
@@ -48,24 +48,24 @@ pub enum Restraint {
     Original(i64),
 }
 
-impl Difference {
+impl DivergenceFacts {
     /// Why these records must be kept; `None` if these facts allow a repair.
-    pub fn restraint(self) -> Option<Restraint> {
+    pub fn repair_guard(self) -> Option<RepairGuard> {
         // The source began as an incomplete copy of this topic, so a repair would remove the only
         // instance of the records that it never received.
         let is_first_comparison = self.adopted_below.or(self.repaired_end).is_none();
         if self.never_copied > 0 && is_first_comparison {
-            return Some(Restraint::Original(self.never_copied));
+            return Some(RepairGuard::Original(self.never_copied));
         }
 
         // The last repair removed the stale records. A client's record after that point shows that
         // clients still use this topic.
-        let is_behind_repair = self.repaired_end.is_some_and(|end| self.offset >= end);
-        (self.is_of_client && is_behind_repair).then_some(Restraint::WrittenAgain)
+        let is_after_repair = self.repaired_end.is_some_and(|end| self.offset >= end);
+        (self.is_of_client && is_after_repair).then_some(RepairGuard::WrittenAgain)
     }
 }
 
-impl Restraint {
+impl RepairGuard {
     /// The cause, and the command that lets the repair continue.
     pub fn words(self) -> String {
         let cause = match self {
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn only_a_stale_standby_is_repaired_and_only_once() {
-        use Restraint::{Original, WrittenAgain};
+        use RepairGuard::{Original, WrittenAgain};
         for (is_of_client, adopted_below, repaired_end, never_copied, wanted) in [
             (true, None, None, 0, None),
             (true, Some(0), None, 0, None),
@@ -111,14 +111,14 @@ mod tests {
             (true, None, Some(6), 3, None),
             (false, Some(0), Some(0), 0, None),
         ] {
-            let found = Difference {
+            let found = DivergenceFacts {
                 offset: 5,
                 is_of_client,
                 adopted_below,
                 repaired_end,
                 never_copied,
             };
-            assert_eq!(found.restraint(), wanted, "{found:?}");
+            assert_eq!(found.repair_guard(), wanted, "{found:?}");
         }
     }
 }

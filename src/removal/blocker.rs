@@ -15,9 +15,9 @@ use super::unknown::Unknown;
 
 /// A step that would fail after the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum RepairBlocker {
     /// A permission is missing. truemirror continues automatically once it is granted.
-    Right {
+    MissingPermission {
         side: Side,
         operations: Vec<&'static str>,
         resource: Resource,
@@ -63,11 +63,11 @@ impl fmt::Display for Resource {
     }
 }
 
-impl Obstacle {
+impl RepairBlocker {
     /// Without this permission the transaction coordinators list nothing, as if no transaction were
     /// open.
     pub fn hidden_transactions() -> Self {
-        Self::Right {
+        Self::MissingPermission {
             side: Side::Destination,
             operations: vec!["Describe"],
             resource: Resource::TransactionalIds,
@@ -76,7 +76,7 @@ impl Obstacle {
     }
 
     pub(super) fn no_control_records() -> Self {
-        Self::Right {
+        Self::MissingPermission {
             side: Side::Destination,
             operations: vec!["ClusterAction"],
             resource: Resource::Cluster,
@@ -89,7 +89,7 @@ impl Obstacle {
     pub fn message(&self, clusters: BySide<&Cluster>) -> String {
         match self {
             Self::Refused(message) | Self::Fatal(message) => message.clone(),
-            Self::Right {
+            Self::MissingPermission {
                 side,
                 operations,
                 resource,
@@ -109,7 +109,7 @@ impl Obstacle {
 
     /// Converts a rejected validation into a blocker, or into `Unknown` if the error is retriable.
     /// `step` completes "the destination would refuse to ...".
-    pub(super) fn of_refusal(error: AdminError, step: &str) -> Result<Self, Unknown> {
+    pub(super) fn from_refusal(error: AdminError, step: &str) -> Result<Self, Unknown> {
         let remedy = match error.code() {
             None | Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => return Err(Unknown::of(error)),
             Some(code) if is_retriable_admin_error(code) => return Err(Unknown::of(error)),
@@ -179,8 +179,8 @@ mod tests {
             (left_out, None),
         ];
         for (error, expected) in cases {
-            match (Obstacle::of_refusal(error, "create it"), expected) {
-                (Ok(Obstacle::Refused(message)), Some(remedy)) => {
+            match (RepairBlocker::from_refusal(error, "create it"), expected) {
+                (Ok(RepairBlocker::Refused(message)), Some(remedy)) => {
                     assert!(message.contains(remedy), "{message}")
                 }
                 (Err(_), None) => {}

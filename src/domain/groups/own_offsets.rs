@@ -17,27 +17,27 @@ use crate::state_topic::group_records::{ANY_OFFSET, OwnCommits};
 const EXACT_CHANGES: u32 = 3;
 
 /// A group is idle if its offsets have not changed for this long.
-const REST: Duration = Duration::from_secs(3_600);
+const IDLE_TIME: Duration = Duration::from_secs(3_600);
 
 /// An offset for each of some partitions of a topic.
 pub type TopicOffsets = BTreeMap<i32, i64>;
 
 /// The committed offsets of one group in one destination topic, as this process knows them.
 #[derive(Clone, Debug)]
-pub struct Tracker {
+pub struct OwnOffsetTracker {
     /// The record in the state topic.
     record: Option<OwnCommits>,
     /// The partition and offset of what we committed last, and of the requests in flight.
-    own_commits: BTreeSet<(i32, i64)>,
+    own_offsets: BTreeSet<(i32, i64)>,
     /// How often the offsets have changed since the group was last idle.
     changes: u32,
     changed_at: Duration,
 }
 
-impl Tracker {
+impl OwnOffsetTracker {
     /// Starts from the record, and from the offsets that the destination has.
     pub fn new(record: Option<&OwnCommits>, at_destination: &TopicOffsets, now: Duration) -> Self {
-        let own_commits = at_destination
+        let own_offsets = at_destination
             .iter()
             .map(|(partition, offset)| (*partition, *offset))
             .filter(|(partition, offset)| {
@@ -48,7 +48,7 @@ impl Tracker {
 
         Self {
             record: record.cloned(),
-            own_commits,
+            own_offsets,
             changes: if was_busy { u32::MAX } else { 0 },
             changed_at: now,
         }
@@ -66,7 +66,7 @@ impl Tracker {
 
     /// True if truemirror may replace this committed offset with a lower one.
     pub fn has(&self, partition: i32, offset: i64) -> bool {
-        self.own_commits.contains(&(partition, offset))
+        self.own_offsets.contains(&(partition, offset))
     }
 
     /// Takes the offsets that the destination has, and the offsets that truemirror is about to
@@ -75,16 +75,16 @@ impl Tracker {
     pub fn intend(
         &mut self,
         at_destination: &TopicOffsets,
-        commits: &TopicOffsets,
+        consumer_offsets: &TopicOffsets,
         now: Duration,
     ) -> Option<OwnCommits> {
-        self.count_change(commits, now);
+        self.count_change(consumer_offsets, now);
 
         // An offset that the destination no longer shows was replaced, or was never committed.
-        self.own_commits
+        self.own_offsets
             .retain(|(partition, offset)| at_destination.get(partition) == Some(offset));
-        self.own_commits.extend(
-            commits
+        self.own_offsets.extend(
+            consumer_offsets
                 .iter()
                 .map(|(partition, offset)| (*partition, *offset)),
         );
@@ -95,12 +95,12 @@ impl Tracker {
         };
         let old = self.record.clone().unwrap_or_default();
         let new = OwnCommits {
-            offsets: self.own_commits.iter().map(recorded_as).collect(),
+            offsets: self.own_offsets.iter().map(recorded_as).collect(),
             limits: old.limits.clone(),
         };
 
         let is_covered = self
-            .own_commits
+            .own_offsets
             .iter()
             .all(|(partition, offset)| old.has(*partition, *offset));
         let keeps_wildcards = wildcards(&old).all(|wildcard| new.offsets.contains(wildcard));
@@ -112,12 +112,12 @@ impl Tracker {
         Some(new)
     }
 
-    fn count_change(&mut self, commits: &TopicOffsets, now: Duration) {
-        if now.saturating_sub(self.changed_at) >= REST {
+    fn count_change(&mut self, consumer_offsets: &TopicOffsets, now: Duration) {
+        if now.saturating_sub(self.changed_at) >= IDLE_TIME {
             self.changes = 0;
         }
 
-        let is_change = commits
+        let is_change = consumer_offsets
             .iter()
             .any(|(partition, offset)| !self.has(*partition, *offset));
         if is_change {
@@ -144,7 +144,7 @@ mod tests {
         here: TopicOffsets,
         record: Option<OwnCommits>,
         records: u32,
-        tracker: Tracker,
+        tracker: OwnOffsetTracker,
         now: Duration,
     }
 
@@ -154,7 +154,7 @@ mod tests {
                 here: TopicOffsets::new(),
                 record: None,
                 records: 0,
-                tracker: Tracker::new(None, &TopicOffsets::new(), Duration::ZERO),
+                tracker: OwnOffsetTracker::new(None, &TopicOffsets::new(), Duration::ZERO),
                 now: Duration::ZERO,
             }
         }
@@ -162,8 +162,8 @@ mod tests {
         /// Writes the record of a round, but does not commit.
         fn intend(&mut self, commit: Option<i64>) {
             self.now += Duration::from_secs(10);
-            let commits = commit.map(|offset| (0, offset)).into_iter().collect();
-            if let Some(record) = self.tracker.intend(&self.here, &commits, self.now) {
+            let consumer_offsets = commit.map(|offset| (0, offset)).into_iter().collect();
+            if let Some(record) = self.tracker.intend(&self.here, &consumer_offsets, self.now) {
                 self.record = Some(record);
                 self.records += 1;
             }
@@ -175,7 +175,7 @@ mod tests {
         }
 
         fn restart(&mut self) {
-            self.tracker = Tracker::new(self.record.as_ref(), &self.here, self.now);
+            self.tracker = OwnOffsetTracker::new(self.record.as_ref(), &self.here, self.now);
         }
 
         fn is_ours(&self) -> bool {
@@ -197,16 +197,18 @@ mod tests {
 
     #[test]
     fn a_client_offset_is_recognized_after_a_restart_unless_the_group_was_busy() {
-        for (commits, rests, is_ours) in [(3, false, false), (4, false, true), (4, true, false)] {
+        for (consumer_offsets, rests, is_ours) in
+            [(3, false, false), (4, false, true), (4, true, false)]
+        {
             let mut group = Group::new();
-            (0..commits).for_each(|offset| group.commit(offset));
+            (0..consumer_offsets).for_each(|offset| group.commit(offset));
             if rests {
-                group.now += REST;
+                group.now += IDLE_TIME;
                 group.intend(None);
             }
             group.here.insert(0, 80);
             group.restart();
-            assert_eq!(group.is_ours(), is_ours, "{commits} {rests}");
+            assert_eq!(group.is_ours(), is_ours, "{consumer_offsets} {rests}");
         }
     }
 
@@ -231,7 +233,7 @@ mod tests {
                     0 => group.commit(offset),
                     1 => group.intend(Some(offset)),
                     2 => group.intend(None),
-                    3 => group.now += REST,
+                    3 => group.now += IDLE_TIME,
                     _ => group.restart(),
                 }
                 prop_assert!(group.is_ours());

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_coordinator::Unavailable;
-use truemirror_domain::groups::goes_to_start;
-use truemirror_domain::state_topic::group_records::{GroupRecords, all_commits};
+use truemirror_domain::groups::needs_reset_to_start;
+use truemirror_domain::state_topic::group_records::{GroupRecords, all_recorded_offsets};
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::committed::Committed;
@@ -38,7 +38,7 @@ fn partitions_by_group<'c>(
     shares: &BTreeSet<Arc<str>>,
 ) -> BTreeMap<Arc<str>, Vec<&'c TopicPartition>> {
     let mut partitions: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
-    for (topic, group, _) in all_commits(records) {
+    for (topic, group, _) in all_recorded_offsets(records) {
         if shares.contains(group) {
             continue;
         }
@@ -75,7 +75,7 @@ pub(super) async fn repair(
     let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
     let at_destination = read_destination(context, &groups, shares, &mut stats).await;
 
-    let mut commits = OffsetsByGroup::new();
+    let mut consumer_offsets = OffsetsByGroup::new();
     for (group, at_destination) in &at_destination {
         let mut moved = Offsets::new();
         // The record of a group can outlive its offsets.
@@ -91,7 +91,7 @@ pub(super) async fn repair(
                 None => stats.note_retriable(format!(
                     "the destination did not report the start offset of {name}"
                 )),
-                Some(start) if goes_to_start(offset, start, are_copied) => {
+                Some(start) if needs_reset_to_start(offset, start, are_copied) => {
                     moved.insert(name.clone(), commit_of(start));
                 }
                 Some(_) => {}
@@ -105,7 +105,7 @@ pub(super) async fn repair(
                 "the group has no offset within the mirrored log; resetting it to the log start \
                  offset"
             );
-            commits.insert(Arc::clone(group), moved);
+            consumer_offsets.insert(Arc::clone(group), moved);
         }
     }
 
@@ -113,7 +113,7 @@ pub(super) async fn repair(
     let mut forgotten = OurOffsets::new();
     commit(
         context,
-        commits,
+        consumer_offsets,
         CommitLanes::SHARED,
         &at_destination,
         shares,

@@ -5,39 +5,39 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::names::{Marks, Names, Run};
-use super::outcome::Doubt;
+use super::names::{IndexSet, Names, Run};
+use super::outcome::PermissionWarning;
 use crate::access::acls::AclRule;
 
 /// Access that some principals have on the source, but may not have on the destination.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Gap {
+pub struct MissingAccess {
     pub principals: BTreeSet<Arc<str>>,
     /// The permissions, each as the ACL that would grant it. A warning has only examples, and
     /// missing credentials have none.
-    pub rights: BTreeSet<AclRule>,
+    pub permissions: BTreeSet<AclRule>,
     /// The topics whose clients it concerns.
     pub topics: BTreeSet<Arc<str>>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Comparison {
+pub struct PermissionComparison {
     /// The destination denies these applications, unless they are superusers there.
-    pub refused: Option<Gap>,
+    pub refused: Option<MissingAccess>,
     /// These applications cannot authenticate to the destination.
-    pub without_login: Option<Gap>,
-    pub doubts: BTreeMap<Doubt, Gap>,
+    pub without_login: Option<MissingAccess>,
+    pub warnings: BTreeMap<PermissionWarning, MissingAccess>,
     /// Only superusers or truemirror can use these topics on the source. The destination may deny
     /// such a client.
     pub topics_without_client: BTreeSet<Arc<str>>,
 }
 
-/// The part of a [`Comparison`] in which a loss appears.
+/// The part of a [`PermissionComparison`] in which a loss appears.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LostRight {
+pub(super) enum LostPermission {
     Refused,
     WithoutLogin,
-    Doubtful(Doubt),
+    Uncertain(PermissionWarning),
 }
 
 /// A permission that at least one client of each topic in use needs.
@@ -51,48 +51,50 @@ pub(super) enum Need {
 /// A denied permission whose principal may or may not be a client of the topics.
 pub(super) struct CommonLoss {
     pub(super) need: Need,
-    pub(super) right: AclRule,
+    pub(super) needed_acl: AclRule,
     pub(super) topics: Vec<Run>,
 }
 
 #[derive(Default)]
-struct OpenGap {
-    gap: Gap,
-    topics: Marks,
+struct PendingMissingAccess {
+    gap: MissingAccess,
+    topics: IndexSet,
 }
 
 #[derive(Default)]
 pub(super) struct Tally {
-    gaps: BTreeMap<LostRight, OpenGap>,
+    gaps: BTreeMap<LostPermission, PendingMissingAccess>,
     common_losses: Vec<CommonLoss>,
     /// The topics in which some application may keep what it needs.
-    kept: BTreeMap<Need, Marks>,
+    kept: BTreeMap<Need, IndexSet>,
     /// The topics that have an application, or are open to all at the destination.
-    accounted: Marks,
+    accounted: IndexSet,
 }
 
 impl Tally {
-    pub(super) fn lose_rights(
+    pub(super) fn lose_permissions(
         &mut self,
-        loss: LostRight,
-        rights: impl IntoIterator<Item = AclRule>,
+        loss: LostPermission,
+        permissions: impl IntoIterator<Item = AclRule>,
         topics: &[Run],
     ) {
         let open = self.gaps.entry(loss).or_default();
         open.topics.mark(topics);
-        for right in rights {
-            open.gap.principals.insert(Arc::clone(&right.principal));
-            open.gap.rights.insert(right);
+        for needed_acl in permissions {
+            open.gap
+                .principals
+                .insert(Arc::clone(&needed_acl.principal));
+            open.gap.permissions.insert(needed_acl);
         }
     }
 
-    pub(super) fn lose_login(&mut self, loss: LostRight, principal: &str, topics: &[Run]) {
+    pub(super) fn lose_login(&mut self, loss: LostPermission, principal: &str, topics: &[Run]) {
         let open = self.gaps.entry(loss).or_default();
         open.topics.mark(topics);
         open.gap.principals.insert(principal.into());
     }
 
-    pub(super) fn lose_common_right(&mut self, loss: CommonLoss) {
+    pub(super) fn lose_common_permission(&mut self, loss: CommonLoss) {
         self.common_losses.push(loss);
     }
 
@@ -104,18 +106,22 @@ impl Tally {
         self.accounted.mark(topics);
     }
 
-    pub(super) fn finish(mut self, topics: &Names<'_>) -> Comparison {
+    pub(super) fn finish(mut self, topics: &Names<'_>) -> PermissionComparison {
         // If no principal keeps a permission, the real clients lose it, whoever they are. Otherwise
         // the principals that keep it may be the real clients.
         for lost in std::mem::take(&mut self.common_losses) {
             let kept = self.kept.entry(lost.need).or_default().split(&lost.topics);
             if !kept.unmarked.is_empty() {
-                self.lose_rights(LostRight::Refused, [lost.right.clone()], &kept.unmarked);
+                self.lose_permissions(
+                    LostPermission::Refused,
+                    [lost.needed_acl.clone()],
+                    &kept.unmarked,
+                );
             }
             if !kept.marked.is_empty() {
-                self.lose_rights(
-                    LostRight::Doubtful(Doubt::Narrowed),
-                    [lost.right],
+                self.lose_permissions(
+                    LostPermission::Uncertain(PermissionWarning::Narrowed),
+                    [lost.needed_acl],
                     &kept.marked,
                 );
             }
@@ -126,21 +132,21 @@ impl Tally {
             .all()
             .iter()
             .filter(|name| !accounted.contains(*name));
-        let mut comparison = Comparison {
+        let mut comparison = PermissionComparison {
             topics_without_client: others.cloned().collect(),
-            ..Comparison::default()
+            ..PermissionComparison::default()
         };
 
         for (loss, open) in self.gaps {
-            let gap = Gap {
+            let gap = MissingAccess {
                 topics: open.topics.names_in(topics),
                 ..open.gap
             };
             match loss {
-                LostRight::Refused => comparison.refused = Some(gap),
-                LostRight::WithoutLogin => comparison.without_login = Some(gap),
-                LostRight::Doubtful(doubt) => {
-                    comparison.doubts.insert(doubt, gap);
+                LostPermission::Refused => comparison.refused = Some(gap),
+                LostPermission::WithoutLogin => comparison.without_login = Some(gap),
+                LostPermission::Uncertain(warning) => {
+                    comparison.warnings.insert(warning, gap);
                 }
             }
         }

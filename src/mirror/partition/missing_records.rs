@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
-use truemirror_domain::partition::{Shortfall, SourceEnds};
+use truemirror_domain::partition::{GiveUpReason, SourceEnds};
 use truemirror_domain::state_topic::stop::{Ending, StoppedPartition};
 use truemirror_domain::types::TopicPartition;
 
@@ -36,12 +36,12 @@ pub(super) struct StopAccount {
     age: Option<Duration>,
     /// Why records were left behind. `None` while the stop copies the last records, and after it
     /// has copied them all.
-    shortfall: Option<Shortfall>,
+    give_up_reason: Option<GiveUpReason>,
     /// The source's last stable offset in its first response during the stop, or else before the
     /// stop.
     decided_end: i64,
     /// The source has reported its end offsets during the stop.
-    has_answer: bool,
+    has_response: bool,
     /// The source's high watermark, if the source has reported it since the stop gave up.
     source_end: Option<i64>,
     /// The end offset of the last copied leader epoch on the source, if the source has reported it
@@ -57,9 +57,9 @@ impl StopAccount {
         Self {
             began_at: Instant::now(),
             age,
-            shortfall: None,
+            give_up_reason: None,
             decided_end: last_ends.map_or(0, |ends| ends.last_stable_offset),
-            has_answer: false,
+            has_response: false,
             source_end: None,
             epoch_end: None,
             open_transactions: 0,
@@ -67,21 +67,21 @@ impl StopAccount {
         }
     }
 
-    pub(super) fn has_heard_source(&self, since_last_answer: Option<Duration>) -> bool {
-        self.has_answer || since_last_answer.is_some_and(|since| since < self.began_at.elapsed())
+    pub(super) fn has_source_responded(&self, since_last_answer: Option<Duration>) -> bool {
+        self.has_response || since_last_answer.is_some_and(|since| since < self.began_at.elapsed())
     }
 
-    pub(super) fn leave_behind(&mut self, shortfall: Shortfall) {
+    pub(super) fn leave_behind(&mut self, give_up_reason: GiveUpReason) {
         // The source may have received records since its last response.
         self.source_end = None;
-        self.shortfall = Some(shortfall);
+        self.give_up_reason = Some(give_up_reason);
     }
 
     pub(super) fn source_answered(&mut self, ends: SourceEnds) {
-        if !self.has_answer {
+        if !self.has_response {
             self.decided_end = ends.last_stable_offset;
         }
-        self.has_answer = true;
+        self.has_response = true;
         self.source_end = Some(ends.high_watermark);
     }
 
@@ -119,7 +119,7 @@ impl StopAccount {
             );
         }
 
-        let Some(shortfall) = &self.shortfall else {
+        let Some(give_up_reason) = &self.give_up_reason else {
             return;
         };
         let missing = match self.missing_offsets(copy) {
@@ -128,23 +128,23 @@ impl StopAccount {
             None => UNKNOWN.to_owned(),
         };
 
-        let (message, reason) = match shortfall {
-            Shortfall::SourceGone => (
+        let (message, reason) = match give_up_reason {
+            GiveUpReason::SourceGone => (
                 "stopping while the source is unreachable; the destination may be missing the \
                  latest records",
                 None,
             ),
-            Shortfall::NeverMirroring => (
+            GiveUpReason::NeverMirroring => (
                 "stopping before the partition was MIRRORING; the destination may be missing \
                  records",
                 None,
             ),
-            Shortfall::Undecided => (
+            GiveUpReason::Undecided => (
                 "stopping without the records after the last stable offset; truemirror could not \
                  read them from the source",
                 None,
             ),
-            Shortfall::Halted(reason) | Shortfall::Other(reason) => {
+            GiveUpReason::Halted(reason) | GiveUpReason::Other(reason) => {
                 ("stopping without the last records", Some(reason))
             }
         };
@@ -177,13 +177,13 @@ impl StopAccount {
     /// `None` until the stop has ended the copy.
     pub(super) fn result(&self) -> Option<StoppedPartition> {
         let copy = self.copy?;
-        let ending = match self.shortfall {
+        let ending = match self.give_up_reason {
             None => Ending::CaughtUp,
-            Some(Shortfall::SourceGone) => Ending::SourceSilent,
-            Some(Shortfall::Halted(_)) => Ending::Halted,
-            Some(Shortfall::NeverMirroring | Shortfall::Undecided | Shortfall::Other(_)) => {
-                Ending::GivenUp
-            }
+            Some(GiveUpReason::SourceGone) => Ending::SourceUnresponsive,
+            Some(GiveUpReason::Halted(_)) => Ending::Halted,
+            Some(
+                GiveUpReason::NeverMirroring | GiveUpReason::Undecided | GiveUpReason::Other(_),
+            ) => Ending::GivenUp,
         };
         let stopped = StoppedPartition {
             open_transactions: self.open_transactions,
@@ -199,11 +199,11 @@ impl StopAccount {
             },
             _ => StoppedPartition {
                 source_end_offset: self.source_end,
-                decided_end: self.has_answer.then_some(self.decided_end),
+                decided_end: self.has_response.then_some(self.decided_end),
                 most_records: self.missing_offsets(copy),
                 decided_records: self.decided_end.saturating_sub(copy.end).max(0),
                 // A reachable source may have received records during the stop.
-                age: if self.has_answer { None } else { self.age },
+                age: if self.has_response { None } else { self.age },
                 ..stopped
             },
         })
@@ -231,7 +231,7 @@ mod tests {
 
     fn left_behind(source_end: Option<i64>) -> StopAccount {
         let mut account = StopAccount::new(None, None);
-        account.leave_behind(Shortfall::NeverMirroring);
+        account.leave_behind(GiveUpReason::NeverMirroring);
         if let Some(end) = source_end {
             account.source_answered(ends(end));
         }
@@ -283,11 +283,11 @@ mod tests {
         let mut account = StopAccount::new(None, Some(ends(6)));
         account.source_answered(ends(10));
         account.source_answered(ends(50));
-        account.leave_behind(Shortfall::SourceGone);
+        account.leave_behind(GiveUpReason::SourceGone);
         account.end_copy("m", &TopicPartition::new("t", 0), COPY, None);
 
         let result = account.result().unwrap();
-        assert_eq!(result.ending, Ending::SourceSilent);
+        assert_eq!(result.ending, Ending::SourceUnresponsive);
         assert_eq!((result.decided_records, result.most_records), (6, None));
     }
 }

@@ -15,21 +15,21 @@ use truemirror_domain::topics::write_fence::KEEP_FENCE;
 use super::commits_ahead::commits_ahead;
 use super::early_rescues::early_rescue_findings;
 use super::late_records::{late_records_finding, rescued_late_records};
-use super::rescue_topics::rescue_tasks;
-use super::shortfall::{running_stop, shortfall};
+use super::missing_records::{missing_records_finding, running_stop};
+use super::rescue_topics::rescue_findings;
 use super::unchecked::Unchecked;
 use super::unconfirmed::unconfirmed_offsets;
 use super::words::{dismissal, in_words};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
-use crate::verdict::Severity::Task;
+use crate::verdict::Severity::ActionNeeded;
 
 /// The maximum number of offset ranges named in one message.
 const RANGES_IN_SENTENCE: usize = 10;
 
 type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
 
-pub(crate) fn task_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked) -> Vec<Finding> {
+pub(crate) fn action_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked) -> Vec<Finding> {
     let records = facts.states.topics(facts.mirror);
     let acknowledged = facts
         .states
@@ -40,7 +40,10 @@ pub(crate) fn task_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked) 
 
     let mut findings = Vec::new();
     findings.extend(running_stop(facts));
-    findings.extend(shortfall(facts, incomplete_topics.unwrap_or_default()));
+    findings.extend(missing_records_finding(
+        facts,
+        incomplete_topics.unwrap_or_default(),
+    ));
     findings.extend(incomplete);
     findings.extend(unconfirmed_offsets(facts));
     findings.extend(commits_ahead(facts));
@@ -49,7 +52,7 @@ pub(crate) fn task_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked) 
     findings.extend(expired_records(facts));
     findings.extend(removed_fences(facts));
     findings.extend(early_rescue_findings(facts));
-    findings.extend(rescue_tasks(
+    findings.extend(rescue_findings(
         facts,
         &facts.details.rescue_topics.destination,
         unchecked,
@@ -70,7 +73,7 @@ fn task(
 
     let text = format!("{}: {first_text}", in_words(&topics));
     let remedy = format!("{remedy}\n{}", dismissal(facts, &topics));
-    Some(Finding::new(Task, code, text, remedy).about(topics))
+    Some(Finding::new(ActionNeeded, code, text, remedy).about(topics))
 }
 
 fn incomplete_copies(
@@ -158,7 +161,7 @@ fn incomplete_copy_text(
     missing: i64,
     pair_record: Option<&TopicValue>,
 ) -> Option<String> {
-    let pair_copies_it = pair_record.is_some_and(|record| !record.was_with_clients());
+    let pair_copies_it = pair_record.is_some_and(|record| !record.belongs_to_clients());
     (missing > 0 && !pair_copies_it).then(|| {
         format!(
             "the failover happened during the initial sync, so {missing} offsets of {topic} are \

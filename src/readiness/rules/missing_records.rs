@@ -29,7 +29,7 @@ pub(crate) fn running_stop(facts: &MirrorFacts<'_>) -> Option<Finding> {
         facts.source.name()
     );
     let remedy = await_move(facts);
-    Some(Finding::new(Severity::Task, Code::StopRuns, text, remedy).about(topics))
+    Some(Finding::new(Severity::ActionNeeded, Code::StopRuns, text, remedy).about(topics))
 }
 
 /// The remedy while a switch or a failover runs.
@@ -39,7 +39,10 @@ pub(crate) fn await_move(facts: &MirrorFacts<'_>) -> String {
 }
 
 /// `covered` holds the topics whose missing records another finding already reports.
-pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<Finding> {
+pub(crate) fn missing_records_finding(
+    facts: &MirrorFacts<'_>,
+    covered: &[String],
+) -> Option<Finding> {
     let mut results = unsettled_results(facts);
     for topic in covered {
         results.remove(topic.as_str());
@@ -51,7 +54,7 @@ pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<F
     let loss: Loss = results.values().map(StopResult::loss).sum();
     let counts = results.values().map(StopResult::open_transactions);
     // The source was unreachable during the stop, but may be back by now.
-    let records = if loss.why_unknown() == Some(Unknown::SourceSilent) {
+    let records = if loss.why_unknown() == Some(Unknown::SourceUnresponsive) {
         loss.amount()
     } else {
         loss.in_words(facts.names())
@@ -93,14 +96,14 @@ pub(crate) fn shortfall(facts: &MirrorFacts<'_>, covered: &[String]) -> Option<F
             dismissal(facts, &topics)
         )
     };
-    Some(Finding::new(Severity::Task, Code::Shortfall, text, remedy).about(topics))
+    Some(Finding::new(Severity::ActionNeeded, Code::Shortfall, text, remedy).about(topics))
 }
 
 pub(crate) fn unsettled_results(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, StopResult> {
     let notes = facts.states.stop_notes(facts.mirror).into_iter();
     let mut results: BTreeMap<_, _> = notes
         .filter_map(|(topic, note)| Some((topic, note.result?)))
-        .filter(|(_, result)| result.falls_short())
+        .filter(|(_, result)| result.may_be_missing_records())
         .collect();
 
     if let Some((pairing, pair_states)) = facts.pairing.zip(facts.pair_states)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::fill::{Kind, Sample, Stretch};
+use truemirror_domain::fill::{FillRange, Kind, Sample};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::tombstones_kept;
@@ -40,7 +40,7 @@ const HORIZONS_AT_ONCE: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) partition: i32,
-    pub(super) stretch: Stretch,
+    pub(super) fill_range: FillRange,
     /// For holes: this is the first copy of a compacted topic, so the cleaner can remove bulk
     /// fillers.
     pub(super) is_cleanable: bool,
@@ -50,7 +50,7 @@ pub(super) struct Part {
 
 /// The ranges of one topic.
 #[derive(Clone, Debug)]
-pub(super) struct TopicStretches {
+pub(super) struct TopicRanges {
     pub(super) topic: Arc<str>,
     pub(super) partitions: u32,
     /// The replication factor at the destination.
@@ -60,13 +60,13 @@ pub(super) struct TopicStretches {
     pub(super) parts: Vec<Part>,
     /// The percentage of offsets after the horizon, which a bulk fill cannot cover. It is measured
     /// on the longest partition.
-    pub(super) behind_horizon: i64,
+    pub(super) percent_after_horizon: i64,
 }
 
 /// The ranges of all topics of a mirror.
 #[derive(Debug, Default)]
-pub(super) struct Stretches {
-    pub(super) topics: Vec<TopicStretches>,
+pub(super) struct MirrorRanges {
+    pub(super) topics: Vec<TopicRanges>,
     /// Set if partitions were omitted because their end offsets could not be read.
     pub(super) unreadable: Option<SurveyError>,
     /// Topics whose holes are left out, because no sample was read.
@@ -85,7 +85,7 @@ pub(super) struct UncopiedLog {
 
 pub(super) struct UncopiedLogs {
     pub(super) logs: Vec<UncopiedLog>,
-    /// See [`Stretches::unreadable`].
+    /// See [`MirrorRanges::unreadable`].
     pub(super) unreadable: Option<SurveyError>,
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn read(
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
-) -> Stretches {
+) -> MirrorRanges {
     let UncopiedLogs { logs, unreadable } = uncopied_logs(clusters, topics, deleted).await;
 
     let mut parts: BTreeMap<Arc<str>, Vec<Part>> = BTreeMap::new();
@@ -151,7 +151,7 @@ pub(super) async fn read(
 
     let uncopied = to_be_sampled(clusters.source, ranges).await;
     let samples = samples::read(clusters.source, &uncopied).await;
-    let behind = behind_horizons(clusters.source, &uncopied, &samples).await;
+    let behind = percents_after_horizon(clusters.source, &uncopied, &samples).await;
 
     let mut unsampled = Vec::new();
     for remainder in uncopied {
@@ -170,7 +170,7 @@ pub(super) async fn read(
                 is_deleted || state.is_none_or(|state| state == PartitionState::LogTruncation);
             Part {
                 partition: *partition,
-                stretch: sample.stretch(width(range)),
+                fill_range: sample.fill_range(width(range)),
                 is_cleanable: remainder.is_compacted && is_new,
                 source_offsets: width(range),
             }
@@ -191,16 +191,16 @@ pub(super) async fn read(
         let source = clusters.source.listing.topics.get(&topic);
         let copy = clusters.destination.listing.topics.get(&topic);
         let first = copy.and_then(|copy| copy.partitions.values().next());
-        TopicStretches {
+        TopicRanges {
             is_tiered: tiered.contains(&topic),
-            behind_horizon: behind.get(&topic).copied().unwrap_or(0),
+            percent_after_horizon: behind.get(&topic).copied().unwrap_or(0),
             topic,
             partitions: source.map_or(1, |source| number(source.partitions.len())),
             replicas: first.map_or(default_replicas, |first| number(first.replicas.len())),
             parts,
         }
     });
-    Stretches {
+    MirrorRanges {
         topics: topics.collect(),
         unreadable,
         unsampled,
@@ -224,14 +224,14 @@ fn up_to_log_start(
 
     Part {
         partition: name.partition,
-        stretch: Stretch::between(kind, copy_end, source.log_start),
+        fill_range: FillRange::between(kind, copy_end, source.log_start),
         is_cleanable: false,
         source_offsets: width(&(source.log_start..source.last_stable)),
     }
 }
 
-/// [`TopicStretches::behind_horizon`] of each compacted topic with holes.
-async fn behind_horizons(
+/// [`TopicRanges::percent_after_horizon`] of each compacted topic with holes.
+async fn percents_after_horizon(
     source: &Connected,
     uncopied: &[Uncopied],
     samples: &BTreeMap<Arc<str>, Sample>,
@@ -241,7 +241,7 @@ async fn behind_horizons(
         let sample = samples.get(&remainder.topic);
         if remainder.is_compacted && sample.is_some_and(|sample| sample.missing > 0) {
             searches.push(async {
-                let percent = behind_horizon(source, remainder).await.unwrap_or(0);
+                let percent = percent_after_horizon(source, remainder).await.unwrap_or(0);
                 (Arc::clone(&remainder.topic), percent)
             });
         }
@@ -253,8 +253,8 @@ async fn behind_horizons(
         .await
 }
 
-/// See [`TopicStretches::behind_horizon`]. `None` if the source does not respond.
-async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
+/// See [`TopicRanges::percent_after_horizon`]. `None` if the source does not respond.
+async fn percent_after_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
     let (index, range) = topic.ranges.first()?;
     let cluster = &source.cluster;
     let timeout = source.time_limit;

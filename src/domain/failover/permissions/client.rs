@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
-use super::names::{Marks, Names, Run};
-use super::outcome::{BothRights, Doubt, PermissionChange};
-use super::tally::{CommonLoss, LostRight, Need, Tally};
+use super::names::{IndexSet, Names, Run};
+use super::outcome::{PermissionChange, PermissionWarning, PermissionsOnBoth};
+use super::tally::{CommonLoss, LostPermission, Need, Tally};
 use crate::access::acls::{AclRule, Operation};
 
 /// The other operations on a topic. Create is left out, because the mirrored topic already exists.
@@ -26,7 +26,7 @@ const OTHERS_ON_TOPIC: [Operation; 5] = [
 pub(super) struct Client<'a> {
     principal: &'a str,
     /// How to report a permission that the destination denies to this principal.
-    refusal: LostRight,
+    refusal: LostPermission,
     reads: Vec<Run>,
     writes: Vec<Run>,
     /// The topics that an ACL naming this principal lets it read or write.
@@ -41,13 +41,13 @@ struct Identities<'a> {
     /// The client may keep at least one name.
     keeps_one: bool,
     /// The ACLs that name the client, and cover only resources that the destination denies.
-    void_grants: BTreeSet<&'a AclRule>,
+    lost_grants: BTreeSet<&'a AclRule>,
     /// One example for each warning.
-    doubts: BTreeMap<Doubt, AclRule>,
+    warnings: BTreeMap<PermissionWarning, AclRule>,
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn new(principal: &'a str, refusal: LostRight) -> Self {
+    pub(super) fn new(principal: &'a str, refusal: LostPermission) -> Self {
         Self {
             principal,
             refusal,
@@ -60,17 +60,21 @@ impl<'a> Client<'a> {
 
     pub(super) fn judge_topics(&mut self, topics: &Names<'a>, tally: &mut Tally) {
         for run in topics.runs(self.principal) {
-            let rights = topics.rights(self.principal, &run);
+            let permissions = topics.permissions(self.principal, &run);
             let outcomes = [Operation::Read, Operation::Write]
-                .map(|operation| self.judge_use(topics, &run, &rights, operation, tally));
+                .map(|operation| self.judge_use(topics, &run, &permissions, operation, tally));
 
             // One finding about a topic is enough.
             if outcomes.into_iter().all(PermissionChange::is_safe)
-                && !rights.is_like_everybody()
-                && let Some(operation) = rights.first_loss(&OTHERS_ON_TOPIC)
+                && !permissions.is_like_everybody()
+                && let Some(operation) = permissions.first_loss(&OTHERS_ON_TOPIC)
             {
-                let right = topics.right(self.principal, &run, operation);
-                tally.lose_rights(LostRight::Doubtful(Doubt::OtherOperation), [right], &[run]);
+                let needed_acl = topics.needed_acl(self.principal, &run, operation);
+                tally.lose_permissions(
+                    LostPermission::Uncertain(PermissionWarning::OtherOperation),
+                    [needed_acl],
+                    &[run],
+                );
             }
         }
     }
@@ -80,17 +84,17 @@ impl<'a> Client<'a> {
         &mut self,
         topics: &Names<'a>,
         run: &Run,
-        rights: &BothRights<'a>,
+        permissions: &PermissionsOnBoth<'a>,
         operation: Operation,
         tally: &mut Tally,
     ) -> PermissionChange {
-        let outcome = rights.outcome(operation);
+        let outcome = permissions.outcome(operation);
         if outcome == PermissionChange::Unused {
             return outcome;
         }
 
         let runs = slice::from_ref(run);
-        let own_grants = rights.own_grants(operation);
+        let own_grants = permissions.own_grants(operation);
         let (need, used) = match operation {
             Operation::Read => (Need::Read, &mut self.reads),
             _ => (Need::Write, &mut self.writes),
@@ -107,23 +111,23 @@ impl<'a> Client<'a> {
             }
         }
 
-        let right = || topics.right(self.principal, run, operation);
+        let needed_acl = || topics.needed_acl(self.principal, run, operation);
         match outcome {
             PermissionChange::Unused | PermissionChange::Kept => {}
             // This loss is already reported for `User:*`.
-            _ if rights.is_like_everybody() => {}
-            PermissionChange::Doubtful(doubt) => {
-                tally.lose_rights(LostRight::Doubtful(doubt), [right()], runs)
+            _ if permissions.is_like_everybody() => {}
+            PermissionChange::Uncertain(warning) => {
+                tally.lose_permissions(LostPermission::Uncertain(warning), [needed_acl()], runs)
             }
             PermissionChange::Refused if own_grants.is_empty() => {
-                tally.lose_common_right(CommonLoss {
+                tally.lose_common_permission(CommonLoss {
                     need,
-                    right: right(),
+                    needed_acl: needed_acl(),
                     topics: runs.to_vec(),
                 })
             }
             PermissionChange::Refused => {
-                tally.lose_rights(self.refusal, narrowed(own_grants, operation), runs);
+                tally.lose_permissions(self.refusal, narrowed(own_grants, operation), runs);
             }
         }
         outcome
@@ -140,12 +144,12 @@ impl<'a> Client<'a> {
 
         if found.keeps_one {
             tally.keep(Need::Group, &self.still_reads);
-        } else if found.void_grants.is_empty()
-            && let Some(right) = found.doubts.remove(&Doubt::Narrowed)
+        } else if found.lost_grants.is_empty()
+            && let Some(needed_acl) = found.warnings.remove(&PermissionWarning::Narrowed)
         {
-            tally.lose_common_right(CommonLoss {
+            tally.lose_common_permission(CommonLoss {
                 need: Need::Group,
-                right,
+                needed_acl,
                 topics: self.reads.clone(),
             });
         }
@@ -164,12 +168,16 @@ impl<'a> Client<'a> {
         let topics = self.topics();
         if !self.named.is_empty() {
             let loss = match self.refusal {
-                LostRight::Refused => LostRight::WithoutLogin,
-                _ => LostRight::Doubtful(Doubt::Login),
+                LostPermission::Refused => LostPermission::WithoutLogin,
+                _ => LostPermission::Uncertain(PermissionWarning::Login),
             };
             tally.lose_login(loss, self.principal, &self.named);
         } else if !topics.is_empty() {
-            tally.lose_login(LostRight::Doubtful(Doubt::Login), self.principal, &topics);
+            tally.lose_login(
+                LostPermission::Uncertain(PermissionWarning::Login),
+                self.principal,
+                &topics,
+            );
         }
     }
 
@@ -187,43 +195,44 @@ impl<'a> Client<'a> {
             return found;
         }
 
-        let mut living_grants = BTreeSet::new();
+        let mut kept_grants = BTreeSet::new();
         for run in names.runs(self.principal) {
-            let rights = names.rights(self.principal, &run);
-            let outcome = rights.outcome(operation);
-            let own_grants = rights.own_grants(operation);
+            let permissions = names.permissions(self.principal, &run);
+            let outcome = permissions.outcome(operation);
+            let own_grants = permissions.own_grants(operation);
             if outcome == PermissionChange::Unused || (topics.is_empty() && own_grants.is_empty()) {
                 continue;
             }
 
             if outcome != PermissionChange::Refused {
                 found.keeps_one = true;
-                living_grants.extend(own_grants);
+                kept_grants.extend(own_grants);
             } else if is_named {
-                found.void_grants.extend(own_grants);
+                found.lost_grants.extend(own_grants);
             }
 
             // If no ACL distinguishes this client from other users, its losses are reported for
             // `User:*`.
-            if !is_named && rights.is_like_everybody() {
+            if !is_named && permissions.is_like_everybody() {
                 continue;
             }
-            let (doubt, lost_operation) = match outcome {
-                PermissionChange::Refused => (Doubt::Narrowed, Some(operation)),
-                PermissionChange::Doubtful(doubt) => (doubt, Some(operation)),
-                PermissionChange::Kept | PermissionChange::Unused => {
-                    (Doubt::OtherOperation, rights.first_loss(other_operations))
-                }
+            let (warning, lost_operation) = match outcome {
+                PermissionChange::Refused => (PermissionWarning::Narrowed, Some(operation)),
+                PermissionChange::Uncertain(warning) => (warning, Some(operation)),
+                PermissionChange::Kept | PermissionChange::Unused => (
+                    PermissionWarning::OtherOperation,
+                    permissions.first_loss(other_operations),
+                ),
             };
             if let Some(operation) = lost_operation {
-                let example = || names.right(self.principal, &run, operation);
-                found.doubts.entry(doubt).or_insert_with(example);
+                let example = || names.needed_acl(self.principal, &run, operation);
+                found.warnings.entry(warning).or_insert_with(example);
             }
         }
 
         found
-            .void_grants
-            .retain(|grant| !living_grants.contains(grant));
+            .lost_grants
+            .retain(|grant| !kept_grants.contains(grant));
         found
     }
 
@@ -236,25 +245,29 @@ impl<'a> Client<'a> {
         topics: &[Run],
         tally: &mut Tally,
     ) {
-        if !found.void_grants.is_empty() {
-            let rights = narrowed(found.void_grants, operation);
-            tally.lose_rights(self.refusal, rights, &self.named);
+        if !found.lost_grants.is_empty() {
+            let permissions = narrowed(found.lost_grants, operation);
+            tally.lose_permissions(self.refusal, permissions, &self.named);
 
             // The principal may not actually use the topics that it can access only through
             // `User:*`.
-            let mut named = Marks::default();
+            let mut named = IndexSet::default();
             named.mark(&self.named);
             let others = named.split(topics).unmarked;
-            if let Some(right) = found.doubts.remove(&Doubt::Narrowed)
+            if let Some(needed_acl) = found.warnings.remove(&PermissionWarning::Narrowed)
                 && !others.is_empty()
             {
-                tally.lose_rights(LostRight::Doubtful(Doubt::Narrowed), [right], &others);
+                tally.lose_permissions(
+                    LostPermission::Uncertain(PermissionWarning::Narrowed),
+                    [needed_acl],
+                    &others,
+                );
             }
         }
 
-        for (doubt, right) in found.doubts {
+        for (warning, needed_acl) in found.warnings {
             let concerned = [topics, &self.named].concat();
-            tally.lose_rights(LostRight::Doubtful(doubt), [right], &concerned);
+            tally.lose_permissions(LostPermission::Uncertain(warning), [needed_acl], &concerned);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::outcome::BothRights;
+use super::outcome::PermissionsOnBoth;
 use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::access::authorizer::{ALL_NAMES, ANY_ENDING, Authorizer, EVERYBODY};
 use crate::access::hosts::Hosts;
@@ -22,7 +22,7 @@ pub(super) struct Names<'a> {
     authorizers: BySide<&'a Authorizer>,
     /// Sorted by class, and within a class by name.
     names: Vec<Arc<str>>,
-    /// The names of a class have equal [`CommonRights`] at each cluster.
+    /// The names of a class have equal [`WildcardPermissions`] at each cluster.
     classes: Vec<Run>,
     /// The ACLs of both clusters, by their principal.
     named_acls: BTreeMap<&'a str, Vec<&'a AclRule>>,
@@ -30,17 +30,17 @@ pub(super) struct Names<'a> {
 
 /// The ACLs of a resource that apply to all users, without their patterns.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct CommonRights {
+struct WildcardPermissions {
     is_guarded: bool,
     entries: BTreeSet<(Permission, Operation, Hosts)>,
 }
 
-impl CommonRights {
+impl WildcardPermissions {
     fn on(authorizer: &Authorizer, kind: ResourceType, name: &str) -> Self {
-        let rights = authorizer.rights(EVERYBODY, kind, name);
-        let entries = rights.entries.iter();
+        let permissions = authorizer.permissions(EVERYBODY, kind, name);
+        let entries = permissions.entries.iter();
         Self {
-            is_guarded: rights.is_guarded,
+            is_guarded: permissions.is_guarded,
             entries: entries
                 .map(|entry| (entry.rule.permission, entry.rule.operation, entry.hosts))
                 .collect(),
@@ -56,7 +56,8 @@ impl<'a> Names<'a> {
     ) -> Self {
         let mut by_class: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for name in sorted_names {
-            let class = authorizers.map(|authorizer| CommonRights::on(authorizer, kind, name));
+            let class =
+                authorizers.map(|authorizer| WildcardPermissions::on(authorizer, kind, name));
             by_class.entry(class).or_default().push(Arc::clone(name));
         }
 
@@ -144,16 +145,16 @@ impl<'a> Names<'a> {
         class.start + start..class.start + end
     }
 
-    pub(super) fn rights(&self, principal: &'a str, run: &Run) -> BothRights<'a> {
+    pub(super) fn permissions(&self, principal: &'a str, run: &Run) -> PermissionsOnBoth<'a> {
         let name = self.first_of(run);
-        let rights = self
+        let permissions = self
             .authorizers
-            .map(|authorizer| authorizer.rights(principal, self.kind, name));
-        BothRights::new(principal, rights)
+            .map(|authorizer| authorizer.permissions(principal, self.kind, name));
+        PermissionsOnBoth::new(principal, permissions)
     }
 
     /// The ACL that allows the operation on the first name of the run.
-    pub(super) fn right(&self, principal: &str, run: &Run, operation: Operation) -> AclRule {
+    pub(super) fn needed_acl(&self, principal: &str, run: &Run, operation: Operation) -> AclRule {
         let first = self.first_of(run);
         let (pattern_type, name) = match first.strip_suffix(ANY_ENDING) {
             Some("") => (PatternType::Literal, ALL_NAMES),
@@ -187,7 +188,7 @@ fn acls_of_both(
 
 /// A set of indices into [`Names`].
 #[derive(Debug, Default)]
-pub(super) struct Marks(Vec<bool>);
+pub(super) struct IndexSet(Vec<bool>);
 
 /// Runs split into their marked and unmarked parts.
 #[derive(Debug, Default)]
@@ -196,7 +197,7 @@ pub(super) struct Split {
     pub(super) unmarked: Vec<Run>,
 }
 
-impl Marks {
+impl IndexSet {
     pub(super) fn mark(&mut self, runs: &[Run]) {
         for run in runs {
             if self.0.len() < run.end {

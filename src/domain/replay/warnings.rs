@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Why a replay into a compacted topic can put an old value over a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
+pub enum ReplayWarning {
     ProducersWrite,
     TombstonesMayBeGone,
     RecordsRemoved,
@@ -16,7 +16,7 @@ pub enum Doubt {
     PartitionsAdded,
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for ReplayWarning {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::ProducersWrite => {
@@ -50,7 +50,7 @@ pub struct RecordedStop {
 
 /// The point at which the two logs of a partition with rescued records diverged.
 #[derive(Clone, Copy, Debug)]
-pub struct Fork {
+pub struct DivergencePoint {
     pub stop: Option<RecordedStop>,
     /// The lowest old offset of a rescued record, and the timestamp of that record.
     pub first_rescued_offset: i64,
@@ -61,7 +61,7 @@ pub struct Fork {
     pub active_end: i64,
 }
 
-impl Fork {
+impl DivergencePoint {
     /// The stop of the failover. A stop after the first rescued record belongs to a later switch.
     fn failover(&self) -> Option<RecordedStop> {
         let stop = self.stop?;
@@ -76,11 +76,11 @@ impl Fork {
     }
 
     /// `tombstones_kept` is the `delete.retention.ms` of the active topic.
-    pub fn doubts(&self, tombstones_kept: Duration, now_ms: i64) -> Vec<Doubt> {
+    pub fn doubts(&self, tombstones_kept: Duration, now_ms: i64) -> Vec<ReplayWarning> {
         let mut doubts = Vec::new();
         let is_before_rescued = |offset| offset < self.first_rescued_offset;
         if self.failover().is_none() && self.first_later_offset.is_some_and(is_before_rescued) {
-            doubts.push(Doubt::FailoverOffsetUnknown);
+            doubts.push(ReplayWarning::FailoverOffsetUnknown);
         }
 
         let has_newer_offsets = self.active_end > self.offset();
@@ -89,10 +89,10 @@ impl Fork {
         }
 
         if self.active_start > self.offset() {
-            doubts.push(Doubt::RecordsRemoved);
+            doubts.push(ReplayWarning::RecordsRemoved);
         }
         if self.age(now_ms).is_none_or(|age| age >= tombstones_kept) {
-            doubts.push(Doubt::TombstonesMayBeGone);
+            doubts.push(ReplayWarning::TombstonesMayBeGone);
         }
         doubts
     }
@@ -111,12 +111,12 @@ impl Fork {
 
 #[cfg(test)]
 mod tests {
-    use super::Doubt::{FailoverOffsetUnknown, RecordsRemoved, TombstonesMayBeGone};
+    use super::ReplayWarning::{FailoverOffsetUnknown, RecordsRemoved, TombstonesMayBeGone};
     use super::*;
 
     const NOW_MS: i64 = 100_000;
     const KEPT: Duration = Duration::from_secs(10);
-    const RECENT: Fork = Fork {
+    const RECENT: DivergencePoint = DivergencePoint {
         stop: stop(100, None),
         first_rescued_offset: 105,
         first_rescued_ms: 95_000,
@@ -132,14 +132,14 @@ mod tests {
     #[test]
     fn newer_records_begin_at_the_failover_or_else_at_the_first_rescued_offset() {
         for (stop, offset) in [(stop(100, None), 100), (stop(150, None), 105), (None, 105)] {
-            assert_eq!(Fork { stop, ..RECENT }.offset(), offset);
+            assert_eq!(DivergencePoint { stop, ..RECENT }.offset(), offset);
         }
     }
 
     #[test]
     fn warns_if_the_active_log_may_no_longer_show_a_newer_record() {
-        type Change = fn(&mut Fork);
-        let cases: [(Change, &[Doubt]); 11] = [
+        type Change = fn(&mut DivergencePoint);
+        let cases: [(Change, &[ReplayWarning]); 11] = [
             (|_| {}, &[]),
             (
                 |fork| fork.first_rescued_ms = 90_000,

@@ -10,7 +10,7 @@ use crate::network::pool::Key;
 
 /// Why a live cluster has not responded to a request in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Hindrance {
+pub enum AccessBlocker {
     /// A broker has responded to ApiVersions, but authentication has not succeeded.
     #[error("cannot authenticate with {broker}: {cause}")]
     Login {
@@ -41,7 +41,7 @@ impl Cluster {
     /// Why a metadata refresh that began at `asked_at` has not finished, if a broker is known to be
     /// alive.
     #[doc(hidden)]
-    pub fn hindrance(&self, asked_at: Instant) -> Option<Hindrance> {
+    pub fn access_blocker(&self, asked_at: Instant) -> Option<AccessBlocker> {
         let options = &self.inner.options;
 
         // The refresh may be waiting for an earlier caller's authentication, which spends at most
@@ -49,7 +49,7 @@ impl Cluster {
         if let Some(held_up) = options.secured.held_up_login()
             && asked_at <= held_up.answered_at + options.connect_timeout
         {
-            return Some(Hindrance::Login {
+            return Some(AccessBlocker::Login {
                 broker: held_up.broker,
                 cause: held_up.cause,
             });
@@ -60,6 +60,6 @@ impl Cluster {
         muted
             .iter()
             .any(is_for_metadata)
-            .then_some(Hindrance::Throttled)
+            .then_some(AccessBlocker::Throttled)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! ACLs show what a principal may do, not what it actually does. A lost permission therefore counts
 //! as a denial only if a source ACL grants it by name to a client of the topics, or if no client
-//! keeps it. Any other loss is only a warning, a [`Doubt`].
+//! keeps it. Any other loss is only a warning, a [`PermissionWarning`].
 
 mod client;
 mod names;
@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use self::client::Client;
 use self::names::Names;
-pub use self::outcome::Doubt;
-pub use self::tally::{Comparison, Gap};
-use self::tally::{LostRight, Tally};
+pub use self::outcome::PermissionWarning;
+use self::tally::{LostPermission, Tally};
+pub use self::tally::{MissingAccess, PermissionComparison};
 use crate::access::acls::{Operation, ResourceType};
 use crate::access::authorizer::{Authorizer, EVERYBODY};
 use crate::access::own_principals::state_topic_users;
@@ -40,7 +40,7 @@ pub struct Facts<'f> {
 }
 
 /// Finds what the applications of some topics lose in a switch.
-pub fn compare(facts: &Facts<'_>) -> Comparison {
+pub fn compare(facts: &Facts<'_>) -> PermissionComparison {
     let topics = Names::new(ResourceType::Topic, facts.topics, facts.authorizers);
     let groups = Names::all_possible(ResourceType::Group, facts.authorizers);
     let ids = Names::all_possible(ResourceType::TransactionalId, facts.authorizers);
@@ -56,9 +56,9 @@ pub fn compare(facts: &Facts<'_>) -> Comparison {
     let mut tally = Tally::default();
     for principal in principals.difference(&own.certain).copied() {
         let refusal = if own.possible.contains(principal) {
-            LostRight::Doubtful(Doubt::OwnPrincipal)
+            LostPermission::Uncertain(PermissionWarning::OwnPrincipal)
         } else {
-            LostRight::Refused
+            LostPermission::Refused
         };
         let mut client = Client::new(principal, refusal);
 
@@ -79,9 +79,9 @@ pub fn compare(facts: &Facts<'_>) -> Comparison {
     let mut harmless = topics.runs(EVERYBODY);
     if !(facts.is_ignored)(EVERYBODY) {
         harmless.retain(|run| {
-            let rights = topics.rights(EVERYBODY, run);
-            rights.is_open_at_destination(Operation::Read)
-                && rights.is_open_at_destination(Operation::Write)
+            let permissions = topics.permissions(EVERYBODY, run);
+            permissions.is_open_at_destination(Operation::Read)
+                && permissions.is_open_at_destination(Operation::Write)
         });
     }
     tally.account_for(&harmless);

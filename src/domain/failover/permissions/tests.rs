@@ -28,7 +28,11 @@ fn authorizer(text: &str) -> Authorizer {
 }
 
 /// truemirror is `tm`, `idle` is ignored, and `lost` has no credentials on the destination.
-fn compare_on(source: &str, destination: &str, topics: &BTreeSet<Arc<str>>) -> Comparison {
+fn compare_on(
+    source: &str,
+    destination: &str,
+    topics: &BTreeSet<Arc<str>>,
+) -> PermissionComparison {
     compare(&Facts {
         authorizers: BySide {
             source: &authorizer(source),
@@ -42,12 +46,12 @@ fn compare_on(source: &str, destination: &str, topics: &BTreeSet<Arc<str>>) -> C
     })
 }
 
-fn compared(source: &str, destination: &str) -> Comparison {
+fn compared(source: &str, destination: &str) -> PermissionComparison {
     compare_on(source, destination, &["t1".into(), "t2".into()].into())
 }
 
-fn refused_rights(comparison: Comparison) -> Vec<AclRule> {
-    Vec::from_iter(comparison.refused.unwrap_or_default().rights)
+fn denied_permissions(comparison: PermissionComparison) -> Vec<AclRule> {
+    Vec::from_iter(comparison.refused.unwrap_or_default().permissions)
 }
 
 #[test]
@@ -68,7 +72,7 @@ fn losing_a_named_permission_or_one_that_nobody_keeps_is_reported_as_denied() {
         ("* read t1, a read g:x", "* read t1", "a read g:x"),
         ("a read t1, * read g:*", "a read t1", "a read g:*"),
     ] {
-        let refused = refused_rights(compared(source, destination));
+        let refused = denied_permissions(compared(source, destination));
         assert_eq!(refused, example_rules(missing), "{source} / {destination}");
     }
 }
@@ -94,7 +98,7 @@ fn equal_or_wider_permissions_on_the_destination_have_no_finding() {
         let comparison = compared(source, destination);
         assert_eq!(
             comparison,
-            Comparison::default(),
+            PermissionComparison::default(),
             "{source} / {destination}"
         );
     }
@@ -102,10 +106,10 @@ fn equal_or_wider_permissions_on_the_destination_have_no_finding() {
 
 #[test]
 fn a_lost_permission_that_may_affect_no_application_is_only_a_warning() {
-    use Doubt::*;
+    use PermissionWarning::*;
 
     let for_all = "* read t+, * read g:*";
-    for (source, destination, doubt) in [
+    for (source, destination, warning) in [
         ("hidden", "", OpenSource),
         ("open", "hidden", OpenSource),
         ("hidden, a read t+", "a read t+", OpenSource),
@@ -135,15 +139,18 @@ fn a_lost_permission_that_may_affect_no_application_is_only_a_warning() {
         ("mapped read t+, mapped read state", "", OwnPrincipal),
     ] {
         let comparison = compared(source, destination);
-        let doubts = Vec::from_iter(comparison.doubts.into_keys());
-        assert_eq!(doubts, [doubt], "{source} / {destination}");
+        let warnings = Vec::from_iter(comparison.warnings.into_keys());
+        assert_eq!(warnings, [warning], "{source} / {destination}");
         assert_eq!(comparison.refused, None, "{source} / {destination}");
     }
 }
 
 #[test]
 fn a_known_superuser_of_the_destination_is_not_reported_as_denied() {
-    assert_eq!(compared("root read t+", "!* all *"), Comparison::default());
+    assert_eq!(
+        compared("root read t+", "!* all *"),
+        PermissionComparison::default()
+    );
 }
 
 #[test]
@@ -155,7 +162,11 @@ fn a_permission_finding_lists_only_the_affected_topics() {
 
     let comparison = compared("a read t1, * read t2, a read g:x", "* read *");
     assert_eq!(comparison.refused.unwrap().topics, only_t1);
-    assert!(comparison.doubts[&Doubt::Narrowed].topics.contains("t2"));
+    assert!(
+        comparison.warnings[&PermissionWarning::Narrowed]
+            .topics
+            .contains("t2")
+    );
 
     let acls = "lost read t1, a read t2";
     assert_eq!(compared(acls, acls).without_login.unwrap().topics, only_t1);
@@ -174,8 +185,8 @@ fn ten_thousand_acls_on_two_thousand_topics_are_compared() {
     let destination = source.replace("u7 write t7,", "");
 
     let comparison = compare_on(&source, &destination, &topics);
-    assert!(comparison.doubts.is_empty());
-    assert_eq!(refused_rights(comparison), example_rules("u7 write t7"));
+    assert!(comparison.warnings.is_empty());
+    assert_eq!(denied_permissions(comparison), example_rules("u7 write t7"));
 }
 
 fn any_acls() -> impl Strategy<Value = String> {
@@ -195,10 +206,10 @@ fn any_acls() -> impl Strategy<Value = String> {
 fn consumes(authorizer: &Authorizer, user: &str, origin: Origin, topic: &str, group: &str) -> bool {
     let resources = [(ResourceType::Topic, topic), (ResourceType::Group, group)];
     resources.into_iter().all(|(kind, name)| {
-        let rights = authorizer.rights(user, kind, name);
+        let permissions = authorizer.permissions(user, kind, name);
         [Operation::Read, Operation::Describe]
             .into_iter()
-            .all(|operation| rights.authorize(operation, origin) == Decision::Allowed)
+            .all(|operation| permissions.authorize(operation, origin) == Decision::Allowed)
     })
 }
 
@@ -209,7 +220,7 @@ proptest! {
         destination in any_acls(),
     ) {
         let comparison = compared(&source, &destination);
-        let gaps = comparison.refused.iter().chain(comparison.doubts.values());
+        let gaps = comparison.refused.iter().chain(comparison.warnings.values());
         let told: BTreeSet<&str> = gaps.flat_map(|gap| &gap.topics).map(|name| &**name).collect();
 
         let clusters = [authorizer(&source), authorizer(&destination)];

@@ -18,7 +18,7 @@ use super::{BothTopics, VerifyOptions};
 impl BothTopics<'_> {
     /// Compares a partition as its owner will. `state` is its recorded state, and `common` has the
     /// history of all partitions of the topic.
-    pub async fn foresee(
+    pub async fn preview_alignment(
         self,
         key: &MirrorPartition,
         state: &PartitionValue,

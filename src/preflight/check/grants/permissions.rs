@@ -48,9 +48,9 @@ impl Kind {
 
 /// The operations on each resource. Bit N stands for the operation with Kafka's code N.
 #[derive(Clone, Debug, Default)]
-pub(in crate::check) struct Rights(BTreeMap<(Kind, Scope), u32>);
+pub(in crate::check) struct Permissions(BTreeMap<(Kind, Scope), u32>);
 
-impl Rights {
+impl Permissions {
     pub(in crate::check) fn add(&mut self, kind: Kind, scopes: &[Scope], operations: &[Operation]) {
         // The pattern `[*]` matches no topic, but an ACL for the name `*` applies to all topics.
         let is_possible = |scope: &&Scope| kind != Kind::Topic || scope.can_have_topics();

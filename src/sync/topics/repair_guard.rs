@@ -1,6 +1,6 @@
 //! A repair must not remove records that may be valuable, for example while clients are still
 //! writing to the destination topic. This file reads the facts for these guards, and records the
-//! offsets that later repairs need for them. `domain::failback::restraint` has the rules.
+//! offsets that later repairs need for them. `domain::failback::repair_guard` has the rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::{OnDivergence, divergence};
-use truemirror_domain::failback::restraint::{Difference, Restraint};
+use truemirror_domain::failback::repair_guard::{DivergenceFacts, RepairGuard};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::LateStart;
@@ -117,11 +117,11 @@ pub(super) async fn note_repair(
 }
 
 /// The guard that forbids removing records of the topic; `None` if none applies.
-pub(super) async fn restraint(
+pub(super) async fn repair_guard(
     context: &Context,
     topic: &Arc<str>,
     states: &[(i32, PartitionValue)],
-) -> Result<Option<Restraint>, StepError> {
+) -> Result<Option<RepairGuard>, StepError> {
     let repaired = context.read_note(topic, NoteKind::Repaired).await?;
     let permit = read_permit(context, topic).await?;
     let is_allowed = permit.is_some_and(|permit| permit.grantor == Grantor::Operator);
@@ -132,7 +132,7 @@ pub(super) async fn restraint(
 
     let older = offsets_only_at_destination(context, topic, states);
     if older > 0 && !is_allowed {
-        return Ok(Some(Restraint::Original(older)));
+        return Ok(Some(RepairGuard::Original(older)));
     }
 
     let mut differing = BTreeSet::new();
@@ -143,7 +143,7 @@ pub(super) async fn restraint(
         };
         differing.insert(*index);
 
-        let difference = Difference {
+        let difference = DivergenceFacts {
             offset,
             is_of_client: true,
             adopted_below: Some(value.adopted_below).filter(|end| *end >= 0),
@@ -156,20 +156,20 @@ pub(super) async fn restraint(
 
         // `difference` assumes that a client wrote the record. The log is read only if that
         // matters.
-        if !is_allowed && difference.restraint().is_some() {
+        if !is_allowed && difference.repair_guard().is_some() {
             let is_of_client = is_of_client(context, topic, *index, offset).await?;
-            let difference = Difference {
+            let difference = DivergenceFacts {
                 is_of_client,
                 ..difference
             };
-            if let Some(restraint) = difference.restraint() {
-                return Ok(Some(restraint));
+            if let Some(repair_guard) = difference.repair_guard() {
+                return Ok(Some(repair_guard));
             }
         }
     }
 
     let is_written = keeps_growing(context, topic, &differing).await?;
-    Ok(is_written.then_some(Restraint::Written))
+    Ok(is_written.then_some(RepairGuard::Written))
 }
 
 /// The number of offsets that the opposite mirror skipped, and that the repair would delete.

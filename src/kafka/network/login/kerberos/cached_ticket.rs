@@ -11,7 +11,7 @@ use crate::network::login::refusals::PAUSES;
 
 /// The pause after no KDC has responded. It is short, because such a request cannot lock the
 /// principal.
-const SILENCE_PAUSE: Duration = Duration::from_secs(1);
+const NO_RESPONSE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of renewal attempts per ticket lifetime while no KDC responds.
 const TRIES_PER_LIFETIME: u32 = 20;
@@ -21,7 +21,7 @@ const TRIES_PER_LIFETIME: u32 = 20;
 pub(super) enum NoTicket {
     /// No KDC has responded. The text names each KDC with its error.
     #[error("no KDC responds over TCP ({0})")]
-    KdcsSilent(String),
+    KdcsUnresponsive(String),
     /// A file is unusable, or a KDC has rejected the request. The text includes the remedy.
     #[error("{0}")]
     Other(String),
@@ -29,7 +29,7 @@ pub(super) enum NoTicket {
 
 /// The last ticket and the last failure for one service.
 #[derive(Default)]
-pub(super) struct KeptTicket {
+pub(super) struct CachedTicket {
     issued: Option<Issued>,
     last_failure: Option<Failure>,
     /// The number of requests since the last ticket that failed for a reason other than a missing
@@ -49,7 +49,7 @@ struct Failure {
     pause_end: Instant,
 }
 
-impl KeptTicket {
+impl CachedTicket {
     /// Records the outcome of a request. `jitter` is a random number from 0 to 1 that spreads the
     /// pauses.
     pub(super) fn take(
@@ -75,7 +75,7 @@ impl KeptTicket {
         };
 
         let pause = match reason {
-            NoTicket::KdcsSilent(_) => SILENCE_PAUSE,
+            NoTicket::KdcsUnresponsive(_) => NO_RESPONSE_PAUSE,
             NoTicket::Other(_) => {
                 self.refusals = self.refusals.saturating_add(1);
                 PAUSES.pause(self.refusals, jitter)
@@ -108,10 +108,10 @@ impl KeptTicket {
 
         let due = match self.last_failure.as_ref().map(|failure| &failure.reason) {
             None => issued.requested_at + lifetime / 2,
-            Some(NoTicket::KdcsSilent(_)) => now + lifetime / TRIES_PER_LIFETIME,
+            Some(NoTicket::KdcsUnresponsive(_)) => now + lifetime / TRIES_PER_LIFETIME,
             Some(NoTicket::Other(_)) => return None,
         };
-        let due = due.max(now + SILENCE_PAUSE);
+        let due = due.max(now + NO_RESPONSE_PAUSE);
         (issued.age(due) < lifetime).then_some(due)
     }
 

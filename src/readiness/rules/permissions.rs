@@ -1,5 +1,5 @@
 //! The readiness rules for applications that would lose access after a switch, because the
-//! destination is missing their ACLs or SCRAM credentials. `domain::failover::rights` compares the
+//! destination is missing their ACLs or SCRAM credentials. `domain::failover::permissions` compares the
 //! ACLs; this file prepares its input and turns the result into findings.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,9 @@ use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceT
 use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
 use truemirror_domain::access::own_principals::own_principals;
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::failover::rights::{Comparison, Doubt, Facts, Gap, compare};
+use truemirror_domain::failover::permissions::{
+    Facts, MissingAccess, PermissionComparison, PermissionWarning, compare,
+};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
@@ -27,7 +29,7 @@ use super::words::{TOPICS_IN_COMMAND, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
-use crate::verdict::Severity::{Note, Obstacle, Task};
+use crate::verdict::Severity::{ActionNeeded, Blocker, Note};
 
 const ON_PURPOSE: &str = "if this is intentional, or the application has another principal there, \
                           add this one to mirror.acls.ignore_principals, or switch with \
@@ -44,7 +46,7 @@ pub(crate) enum AclSync {
 impl AclSync {
     pub(crate) fn of(
         facts: &MirrorFacts<'_>,
-        comparison: &truemirror_domain::comparison::Comparison,
+        comparison: &truemirror_domain::comparison::ClusterComparison,
         noted: &NotedDifferences,
     ) -> Self {
         let mut subjects = comparison.reported(noted).into_keys();
@@ -70,7 +72,7 @@ pub(crate) fn needs_authorizer_settings(facts: &MirrorFacts<'_>, moving: &TopicN
     !moving.is_empty() && has_acls(Side::Destination) && has_use
 }
 
-pub(crate) fn rights_findings(
+pub(crate) fn permission_findings(
     facts: &MirrorFacts<'_>,
     topics: &BTreeSet<Arc<str>>,
     sync: AclSync,
@@ -90,7 +92,7 @@ pub(crate) fn rights_findings(
     };
 
     let mut findings = match &access.source.acls {
-        Some(source_acls) => compare_rights(facts, topics, source_acls, access, sync),
+        Some(source_acls) => compare_permissions(facts, topics, source_acls, access, sync),
         None => Vec::from_iter(unknown_principals(facts, access)),
     };
     findings.extend(hidden_users(facts, access));
@@ -122,7 +124,7 @@ fn unknown_principals(facts: &MirrorFacts<'_>, access: BySide<&Access>) -> Optio
     ))
 }
 
-fn compare_rights(
+fn compare_permissions(
     facts: &MirrorFacts<'_>,
     topics: &BTreeSet<Arc<str>>,
     source_acls: &BTreeSet<AclRule>,
@@ -178,11 +180,16 @@ fn compare_rights(
         if let Some(gap) = &existing.refused {
             findings.extend(unsynced_acls(facts, gap, comparison.refused.as_ref()));
         }
-        comparison.doubts = existing.doubts;
+        comparison.warnings = existing.warnings;
     }
 
-    for (doubt, gap) in &comparison.doubts {
-        findings.push(doubt_finding(facts, *doubt, gap, settings.as_ref()));
+    for (uncertainty, gap) in &comparison.warnings {
+        findings.push(unverified_finding(
+            facts,
+            *uncertainty,
+            gap,
+            settings.as_ref(),
+        ));
     }
     findings.extend(unknown_clients(facts, comparison.topics_without_client));
     findings
@@ -193,7 +200,7 @@ fn compare_principals(
     topics: &BTreeSet<Arc<str>>,
     authorizers: BySide<&Authorizer>,
     access: BySide<&Access>,
-) -> Comparison {
+) -> PermissionComparison {
     let users = access.source.users.iter().flat_map(BTreeMap::keys);
     let without_login = users
         .filter(|user| lacks_login(access, user))
@@ -216,42 +223,44 @@ fn compare_principals(
 }
 
 /// `settings` is `None` for a cluster whose broker configs could not be read.
-fn doubt_finding(
+fn unverified_finding(
     facts: &MirrorFacts<'_>,
-    doubt: Doubt,
-    gap: &Gap,
+    uncertainty: PermissionWarning,
+    gap: &MissingAccess,
     settings: BySide<&Option<Settings>>,
 ) -> Finding {
     let source = facts.source.name();
     let destination = facts.destination.name();
-    let first_right = gap.rights.first();
-    let right = first_right.map(right_in_words).unwrap_or_default();
+    let first_permission = gap.permissions.first();
+    let right = first_permission
+        .map(permission_in_words)
+        .unwrap_or_default();
 
-    let reason = match doubt {
-        Doubt::OpenSource => format!(
+    let reason = match uncertainty {
+        PermissionWarning::OpenSource => format!(
             "with allow.everyone.if.no.acl.found, {source} may allow requests that \
              {destination} denies, such as {right}"
         ),
-        Doubt::OpenDestination => format!(
+        PermissionWarning::OpenDestination => format!(
             "no ACL there allows {right}, and truemirror cannot read \
              allow.everyone.if.no.acl.found on {destination}"
         ),
-        Doubt::Hosts => format!(
+        PermissionWarning::Hosts => format!(
             "its ACLs allow {right} only from some hosts, or from a subnet, which requires \
              Kafka 4.4"
         ),
-        Doubt::Narrowed => format!(
+        PermissionWarning::Narrowed => format!(
             "its ACLs cover only part of a wildcard or prefixed ACL on {source}, and do not \
              allow {right}"
         ),
-        Doubt::OtherOperation => {
+        PermissionWarning::OtherOperation => {
             format!("its ACLs may be missing operations other than Read and Write, such as {right}")
         }
-        Doubt::Login => format!(
+        PermissionWarning::Login => format!(
             "it does not have their SCRAM credentials, and the ACLs on {source} do not show \
              whether they are applications"
         ),
-        Doubt::OwnPrincipal => format!(
+        PermissionWarning::OwnPrincipal => format!(
             "its ACLs do not allow {right}, but a principal that reads the state topic may be \
              truemirror itself"
         ),
@@ -265,9 +274,11 @@ fn doubt_finding(
         "test the applications on {destination}, or add principals that are not needed there \
          to mirror.acls.ignore_principals"
     );
-    let unread = match doubt {
-        Doubt::OpenSource if settings.source.is_none() => Some(facts.source),
-        Doubt::OpenDestination if settings.destination.is_none() => Some(facts.destination),
+    let unread = match uncertainty {
+        PermissionWarning::OpenSource if settings.source.is_none() => Some(facts.source),
+        PermissionWarning::OpenDestination if settings.destination.is_none() => {
+            Some(facts.destination)
+        }
         _ => None,
     };
     if let Some(cluster) = unread {
@@ -321,10 +332,10 @@ fn fence_remedy(
 
 fn missing_acls(
     facts: &MirrorFacts<'_>,
-    refused: &Gap,
+    refused: &MissingAccess,
     at_destination: &Settings,
 ) -> Option<Finding> {
-    let grant = grant_command(facts, refused.rights.first()?);
+    let grant = grant_command(facts, refused.permissions.first()?);
 
     let source = facts.source.name();
     let destination = facts.destination.name();
@@ -343,14 +354,16 @@ fn missing_acls(
              permanently: {finish}\n\
              otherwise restore the permissions, starting with: {grant}"
         );
-        return Some(Finding::new(Task, Code::AccessRevoked, text, remedy).about(&refused.topics));
+        return Some(
+            Finding::new(ActionNeeded, Code::AccessRevoked, text, remedy).about(&refused.topics),
+        );
     }
 
     let mut text = format!(
         "{} would be denied access on {destination}, which is missing {} of the permissions \
          granted on {source}",
         principals_in_words(refused),
-        refused.rights.len()
+        refused.permissions.len()
     );
     if at_destination.super_users.is_none() {
         text += " (superusers need no ACLs and were not checked)";
@@ -361,19 +374,19 @@ fn missing_acls(
          or grant the permissions manually, starting with: {grant}\n\
          {ON_PURPOSE}"
     );
-    Some(Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&refused.topics))
+    Some(Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&refused.topics))
 }
 
 /// The blocker for the permissions in `refused` that only a working ACL sync would grant. Those in
 /// `refused_anyway` have their own finding.
 fn unsynced_acls(
     facts: &MirrorFacts<'_>,
-    refused: &Gap,
-    refused_anyway: Option<&Gap>,
+    refused: &MissingAccess,
+    refused_anyway: Option<&MissingAccess>,
 ) -> Option<Finding> {
     let is_unsynced =
-        |right: &&AclRule| refused_anyway.is_none_or(|gap| !gap.rights.contains(right));
-    let unsynced = Vec::from_iter(refused.rights.iter().filter(is_unsynced));
+        |right: &&AclRule| refused_anyway.is_none_or(|gap| !gap.permissions.contains(right));
+    let unsynced = Vec::from_iter(refused.permissions.iter().filter(is_unsynced));
     let grant = grant_command(facts, unsynced.first()?);
 
     let principals = BTreeSet::from_iter(unsynced.iter().map(|right| in_prose(&right.principal)));
@@ -392,13 +405,13 @@ fn unsynced_acls(
 
     Some(Finding {
         is_retried_by_switch: true,
-        ..Finding::new(Obstacle, Code::SyncFailed, text, remedy).about(&refused.topics)
+        ..Finding::new(Blocker, Code::SyncFailed, text, remedy).about(&refused.topics)
     })
 }
 
 /// True if this mirror is the failback of an unfinished migration, and would have copied the
 /// missing ACLs unless an administrator had removed them.
-fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &Gap) -> bool {
+fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &MissingAccess) -> bool {
     let Some((pairing, states)) = facts.pairing.zip(facts.pair_states) else {
         return false;
     };
@@ -412,7 +425,10 @@ fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &Gap) -> bool {
     is_failback
         && !refused.topics.is_empty()
         && refused.topics.iter().all(is_switched)
-        && refused.rights.iter().all(|right| filter.matches(right))
+        && refused
+            .permissions
+            .iter()
+            .all(|right| filter.matches(right))
 }
 
 /// The command that creates this ACL at the destination.
@@ -443,7 +459,7 @@ fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule) -> String {
         .grant(&[operation], &resource)
 }
 
-fn missing_logins(facts: &MirrorFacts<'_>, gap: &Gap) -> Finding {
+fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
     let users: Vec<_> = gap
         .principals
         .iter()
@@ -456,7 +472,7 @@ fn missing_logins(facts: &MirrorFacts<'_>, gap: &Gap) -> Finding {
         abridged(&users, 5)
     );
     let remedy = format!("create the users with the commands from: truemirror plan\n{ON_PURPOSE}");
-    Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(&gap.topics)
+    Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&gap.topics)
 }
 
 /// The authorizers that applications face before and after a switch, ignoring each cluster's
@@ -493,12 +509,12 @@ fn after_switch(
     }
 }
 
-fn principals_in_words(gap: &Gap) -> String {
+fn principals_in_words(gap: &MissingAccess) -> String {
     let names: Vec<_> = gap.principals.iter().map(|name| in_prose(name)).collect();
     abridged(&names, 5)
 }
 
-fn right_in_words(right: &AclRule) -> String {
+fn permission_in_words(right: &AclRule) -> String {
     let ending = match right.pattern_type {
         PatternType::Literal => "",
         PatternType::Prefixed => "*",
@@ -687,7 +703,7 @@ mod tests {
                 &self.recorded_fences,
                 |_| self.are_copied,
                 BySide {
-                    source: Settings::of_broker(&BTreeMap::new()),
+                    source: Settings::from_broker_configs(&BTreeMap::new()),
                     destination: Settings::default(),
                 },
             );
@@ -702,9 +718,12 @@ mod tests {
 
             if comparison.refused.is_some() {
                 "refused"
-            } else if comparison.doubts.contains_key(&Doubt::OpenDestination) {
+            } else if comparison
+                .warnings
+                .contains_key(&PermissionWarning::OpenDestination)
+            {
                 "depends on the brokers' default"
-            } else if comparison == Comparison::default() {
+            } else if comparison == PermissionComparison::default() {
                 "works"
             } else {
                 assert_eq!(comparison.topics_without_client, topics);

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use crate::access::acls::{AclRule, Operation};
-use crate::access::authorizer::{Decision, EVERYBODY, Rights, allows};
+use crate::access::authorizer::{Decision, EVERYBODY, EffectivePermissions, allows};
 use crate::access::hosts::{Hosts, Origin};
 use crate::side::BySide;
 
 /// Why the ACLs do not show whether an application would work on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
+pub enum PermissionWarning {
     /// The resource has no ACL at the source, which may then allow it to everybody.
     OpenSource,
     /// The resource has no ACL on the destination, whose brokers hide whether they then allow
@@ -35,7 +35,7 @@ pub(super) enum PermissionChange {
     /// The source denies the operation.
     Unused,
     Kept,
-    Doubtful(Doubt),
+    Uncertain(PermissionWarning),
     /// The source allows the operation, and the destination denies it from every host.
     Refused,
 }
@@ -47,29 +47,32 @@ impl PermissionChange {
     }
 }
 
-pub(super) struct BothRights<'a> {
+pub(super) struct PermissionsOnBoth<'a> {
     principal: &'a str,
-    rights: BySide<Rights<'a>>,
+    permissions: BySide<EffectivePermissions<'a>>,
     /// One origin for each set of clients that the ACLs distinguish.
     origins: BTreeSet<Origin>,
 }
 
-impl<'a> BothRights<'a> {
-    pub(super) fn new(principal: &'a str, rights: BySide<Rights<'a>>) -> Self {
-        let entries = rights.iter().flat_map(|(_, rights)| &rights.entries);
+impl<'a> PermissionsOnBoth<'a> {
+    pub(super) fn new(principal: &'a str, permissions: BySide<EffectivePermissions<'a>>) -> Self {
+        let entries = permissions
+            .iter()
+            .flat_map(|(_, permissions)| &permissions.entries);
         let mut origins = BTreeSet::from([Origin::Elsewhere]);
         origins.extend(entries.flat_map(|entry| entry.hosts.borders()));
 
         Self {
             principal,
-            rights,
+            permissions,
             origins,
         }
     }
 
     pub(super) fn outcome(&self, operation: Operation) -> PermissionChange {
-        let at_source = |origin: &Origin| decide(&self.rights.source, operation, *origin);
-        let at_destination = |origin: &Origin| decide(&self.rights.destination, operation, *origin);
+        let at_source = |origin: &Origin| decide(&self.permissions.source, operation, *origin);
+        let at_destination =
+            |origin: &Origin| decide(&self.permissions.destination, operation, *origin);
 
         let origins = self.origins.iter();
         let used = origins.filter(|origin| at_source(origin) != Decision::Denied);
@@ -81,13 +84,15 @@ impl<'a> BothRights<'a> {
         let is_denied = |origin| at_destination(origin) == Decision::Denied;
         match worst {
             Decision::Allowed if self.needs_network(operation) => {
-                PermissionChange::Doubtful(Doubt::Hosts)
+                PermissionChange::Uncertain(PermissionWarning::Hosts)
             }
             Decision::Allowed => PermissionChange::Kept,
-            _ if !self.rights.source.is_guarded => PermissionChange::Doubtful(Doubt::OpenSource),
-            Decision::Unknown => PermissionChange::Doubtful(Doubt::OpenDestination),
+            _ if !self.permissions.source.is_guarded => {
+                PermissionChange::Uncertain(PermissionWarning::OpenSource)
+            }
+            Decision::Unknown => PermissionChange::Uncertain(PermissionWarning::OpenDestination),
             Decision::Denied if self.origins.iter().all(is_denied) => PermissionChange::Refused,
-            Decision::Denied => PermissionChange::Doubtful(Doubt::Hosts),
+            Decision::Denied => PermissionChange::Uncertain(PermissionWarning::Hosts),
         }
     }
 
@@ -99,13 +104,13 @@ impl<'a> BothRights<'a> {
 
     /// True if the destination allows the operation to the principal, whatever the source does.
     pub(super) fn is_open_at_destination(&self, operation: Operation) -> bool {
-        let decision = |origin: &Origin| decide(&self.rights.destination, operation, *origin);
+        let decision = |origin: &Origin| decide(&self.permissions.destination, operation, *origin);
         self.origins.iter().map(decision).min() == Some(Decision::Allowed)
     }
 
     /// The ACLs of the source that allow the operation to the principal by its name.
     pub(super) fn own_grants(&self, operation: Operation) -> Vec<&'a AclRule> {
-        let entries = self.rights.source.entries.iter().copied();
+        let entries = self.permissions.source.entries.iter().copied();
         entries
             .map(|entry| &entry.rule)
             .filter(|rule| &*rule.principal != EVERYBODY && allows(rule, operation))
@@ -114,28 +119,35 @@ impl<'a> BothRights<'a> {
 
     /// True for a specific principal that no ACL of the resource distinguishes from other users.
     pub(super) fn is_like_everybody(&self) -> bool {
-        let mut entries = self.rights.iter().flat_map(|(_, rights)| &rights.entries);
+        let mut entries = self
+            .permissions
+            .iter()
+            .flat_map(|(_, permissions)| &permissions.entries);
         self.principal != EVERYBODY && entries.all(|entry| &*entry.rule.principal == EVERYBODY)
     }
 
     /// Brokers before Kafka 4.4 accept an ACL for a network, but match no client with it. Brokers
     /// do not report their version.
     fn needs_network(&self, operation: Operation) -> bool {
-        let rights = &self.rights.destination;
-        let has_network = rights.entries.iter().any(|entry| {
+        let permissions = &self.permissions.destination;
+        let has_network = permissions.entries.iter().any(|entry| {
             matches!(entry.hosts, Hosts::Network { .. }) && allows(&entry.rule, operation)
         });
-        has_network && decide(rights, operation, Origin::Elsewhere) != Decision::Allowed
+        has_network && decide(permissions, operation, Origin::Elsewhere) != Decision::Allowed
     }
 }
 
 /// A client looks up the leader or the coordinator before it reads or writes. That needs Describe,
 /// which an ACL can deny on its own.
-fn decide(rights: &Rights<'_>, operation: Operation, origin: Origin) -> Decision {
-    let decision = rights.authorize(operation, origin);
+fn decide(
+    permissions: &EffectivePermissions<'_>,
+    operation: Operation,
+    origin: Origin,
+) -> Decision {
+    let decision = permissions.authorize(operation, origin);
     match operation {
         Operation::Read | Operation::Write => {
-            decision.min(rights.authorize(Operation::Describe, origin))
+            decision.min(permissions.authorize(Operation::Describe, origin))
         }
         _ => decision,
     }
