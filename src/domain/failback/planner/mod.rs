@@ -29,16 +29,18 @@
 //! with records is mirrored to the cluster that does not have them. Such a copy gets no `Standby`
 //! unless the commands agree.
 
+mod outcome;
+
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use self::outcome::{Act, NoStandby, Plan, TopicPlan, Update, WaitCause};
 use super::direction::{MirrorPhase, Position, Positions};
 use super::snapshot::Site;
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
-use crate::migration::acls::ActiveTopics;
 use crate::side::{BySide, Side};
 use crate::state_topic::commands::{Commands, Promotion, PromotionCause, Scope};
 use crate::state_topic::values::TopicValue;
@@ -53,193 +55,6 @@ impl Standby {
     /// the destination is the standby.
     pub const fn without_pair() -> Self {
         Self(())
-    }
-}
-
-/// The mirror's next action for a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
-    /// Copies the topic, or completes its stop.
-    Copy,
-    /// Claims the topic, and starts it if the plan is the same afterwards.
-    Claim,
-    /// Stops mirroring a copy that was made writable manually, and records the conflict.
-    Release,
-    Wait(WaitCause),
-}
-
-/// Why the mirror does not copy a topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitCause {
-    /// The source's state topic has not been read.
-    PairUnread,
-    /// The view of the source's state topic is older than the turn of this mirror.
-    OldView,
-    /// A topic listing or a log end offset has not been read.
-    LogUnread,
-    /// The source does not have the topic, or the mirror does not select it.
-    NotAtSource,
-    /// The reverse mirror is replicating the topic, or has claimed it.
-    TheirTurn,
-    /// Clients use the destination.
-    ActiveHere,
-    Conflict,
-    /// Both clusters have the topic, and no record says which is the original.
-    NoActiveCluster,
-    /// The source has only the copy of a topic that was deleted at the destination.
-    Deleted,
-    /// Only the source has this new topic, and new topics belong to the destination.
-    OnlyAtStandby,
-    /// The topic is empty at the source, and no command gives it a direction.
-    Empty,
-}
-
-impl WaitCause {
-    /// True if only an operator can end the wait.
-    pub fn needs_operator(self) -> bool {
-        matches!(
-            self,
-            Self::Conflict | Self::NoActiveCluster | Self::Deleted | Self::OnlyAtStandby
-        )
-    }
-
-    /// True if neither mirror copies the topic until an operator chooses a side, or until the topic
-    /// gets its first record.
-    pub fn awaits_direction(self) -> bool {
-        self.needs_operator() || self == Self::Empty
-    }
-}
-
-/// Why the copy of a topic may be neither fenced nor repaired.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoStandby {
-    /// A required fact has not been read yet.
-    Unread,
-    /// The mirror does not copy the topic.
-    NotCopied,
-    /// No command has sent the clients of this topic to the source.
-    NoCommand,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TopicPlan {
-    pub direction: Direction,
-    pub act: Act,
-    pub phase: MirrorPhase,
-    pub phase_of_pair: MirrorPhase,
-    /// The permission to fence the destination.
-    pub fence: Result<Standby, NoStandby>,
-    /// The permission to truncate or delete the destination topic.
-    pub repair: Result<Standby, NoStandby>,
-    /// True if the topic is mirrored because of a failover away from the destination. That failover
-    /// implies a [permit](crate::state_topic::permit::Permit) to remove the unmirrored records.
-    pub follows_failover: bool,
-    /// The site that has lost its records of the topic. The direction is a conflict then.
-    pub lost_records_at: Option<Side>,
-    /// The command record with which a new turn would begin; `None` unless the reverse mirror is
-    /// known not to have the topic.
-    pub next_turn: Option<Commands>,
-    /// True if the plan can depend on whether the logs have records.
-    pub needs_logs: bool,
-    /// The last commands of both sites.
-    pub source_command: Option<Promotion>,
-    pub destination_command: Option<Promotion>,
-}
-
-impl TopicPlan {
-    /// The direction once the mirror has carried out its action.
-    pub fn next_direction(&self) -> Direction {
-        match self.act {
-            Act::Claim => Direction::Source,
-            Act::Copy | Act::Release | Act::Wait(_) => self.direction,
-        }
-    }
-
-    /// True if the plan's listings do not have the topic yet, or the end offsets of a new topic.
-    fn awaits_listing(&self) -> bool {
-        let is_new = self.direction == Direction::Open
-            && self.phase == MirrorPhase::New
-            && self.phase_of_pair == MirrorPhase::New;
-        self.act == Act::Wait(WaitCause::NotAtSource)
-            || (is_new && self.act == Act::Wait(WaitCause::LogUnread))
-    }
-}
-
-/// A change to this site's command record. It applies only if the record is still `old`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Update {
-    pub scope: Scope,
-    pub old: Option<Commands>,
-    pub new: Commands,
-}
-
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub link: Link,
-    /// The cluster of the topics that have no direction of their own.
-    pub new_topics: Direction,
-    /// Excludes topics that are no longer mirrored, so they get no action and no [`Standby`].
-    pub topics: BTreeMap<Arc<str>, TopicPlan>,
-    /// The topics that are no longer mirrored, with the directions that their records give them.
-    pub unmirrored: BTreeMap<Arc<str>, Direction>,
-    /// The unmirrored topics that applications still use, with their active clusters.
-    unmirrored_in_use: BTreeMap<Arc<str>, Side>,
-    /// The proof that applications use no topic on the destination.
-    pub standby: Option<Standby>,
-    /// The other site's commands that this site must store. Otherwise a restart during an outage
-    /// would forget them, and the next failover would cause a conflict.
-    pub updates: Vec<Update>,
-}
-
-impl Plan {
-    /// The direction of any topic, even if it is no longer mirrored.
-    pub fn direction_of(&self, name: &str) -> Direction {
-        let planned = self.topics.get(name).map(|topic| topic.direction);
-        planned
-            .or_else(|| self.unmirrored.get(name).copied())
-            .unwrap_or_default()
-    }
-
-    /// The topics that have this direction, or are about to get it.
-    pub fn topics_at(&self, direction: Direction) -> impl Iterator<Item = &Arc<str>> {
-        let topics = self.topics.iter();
-        topics
-            .filter_map(move |(name, topic)| (topic.next_direction() == direction).then_some(name))
-    }
-
-    /// A topic in a conflict has no active cluster.
-    pub fn active_topics(&self) -> ActiveTopics {
-        let topics_at = |direction| self.topics_at(direction).cloned().collect();
-        let by_side = BySide {
-            source: topics_at(Direction::Source),
-            destination: topics_at(Direction::Destination),
-        };
-        ActiveTopics::new(by_side, self.unmirrored_in_use.clone())
-    }
-
-    /// True if the mirror would start replicating this source topic, which may be newer than the
-    /// plan's listings.
-    pub fn would_begin(&self, name: &str) -> bool {
-        match self.topics.get(name) {
-            Some(topic) if !topic.awaits_listing() => {
-                matches!(topic.act, Act::Claim | Act::Copy) && !topic.phase_of_pair.has_turn()
-            }
-            _ if self.link == Link::Unreadable || self.unmirrored.contains_key(name) => false,
-            _ => match self.new_topics {
-                Direction::Source | Direction::Open => true,
-                Direction::Destination => self.topics_at(Direction::Source).next().is_some(),
-                Direction::Conflict => false,
-            },
-        }
-    }
-
-    /// The cluster that is authoritative for quotas and group configs. They apply to a whole
-    /// cluster, so syncing them in both directions would undo changes.
-    pub fn cluster_settings(&self) -> Direction {
-        match only_side(self.topics.values().map(TopicPlan::next_direction)) {
-            Direction::Open => self.new_topics,
-            side => side,
-        }
     }
 }
 
