@@ -5,73 +5,19 @@
 //! [`Section`] (one TOML table) always returns a value: for an invalid value it records an error
 //! and returns the default.
 
+mod errors;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+pub use self::errors::{ConfigError, ConfigErrors};
 use super::lists::split_list;
 use super::variables::variable_remedy;
-
-/// One error of a configuration file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigError {
-    /// Path of the file.
-    pub file: String,
-    /// Line and column, both 1-based, if known.
-    pub place: Option<(usize, usize)>,
-    /// The full dotted key, such as `mirror.fetch.max_wait`. Empty if the error concerns the whole
-    /// file.
-    pub key: String,
-    /// The found value and the allowed values.
-    pub message: String,
-}
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.file)?;
-        if let Some((line, column)) = self.place {
-            write!(f, ":{line}:{column}")?;
-        }
-        if !self.key.is_empty() {
-            write!(f, ": {}", self.key)?;
-        }
-        write!(f, ": {}", self.message)
-    }
-}
-
-/// All errors of a configuration file, in file order. Never empty.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct ConfigErrors {
-    /// The errors.
-    pub faults: Vec<ConfigError>,
-}
-
-impl fmt::Display for ConfigErrors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<_> = self.faults.iter().map(ConfigError::to_string).collect();
-        f.write_str(&lines.join("\n"))
-    }
-}
-
-impl ConfigErrors {
-    /// A single error that concerns the whole file.
-    #[doc(hidden)]
-    pub fn whole_file(file: &str, message: String) -> Self {
-        Self {
-            faults: vec![ConfigError {
-                file: file.to_owned(),
-                place: None,
-                key: String::new(),
-                message,
-            }],
-        }
-    }
-}
 
 /// The type of value that a setting accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
