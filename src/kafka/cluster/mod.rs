@@ -14,6 +14,7 @@ pub(crate) mod coordinators;
 mod error;
 mod finished_ranges;
 pub mod leaders;
+mod options;
 pub mod tools;
 mod unresponsive_brokers;
 
@@ -31,22 +32,19 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
-use truemirror_config as config;
-use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
 use truemirror_wire::api::admin::text;
 
 use self::absence::{TopicPresence, shows_any_topic};
+pub use self::options::ClusterOptions;
 pub use crate::cluster::error::ClusterError;
 use crate::cluster::finished_ranges::FinishedRanges;
 use crate::cluster::leaders::LowerEpochs;
 pub use crate::cluster::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
-use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
-use crate::network::dial::Secured;
 use crate::network::errors::is_access_failure;
 use crate::network::pool::{Key, Pool, PoolLane, PoolOptions};
 pub use crate::network::pool::{Lane, OverlapLane, cluster_id_of};
@@ -66,93 +64,6 @@ const REFRESH_TRIES: u32 = 3;
 /// The interval between liveness probes while a connection is throttled. It is shorter than the
 /// time after which a failover treats its source as unresponsive.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How to reach a cluster.
-#[derive(Clone, Debug)]
-pub struct ClusterOptions {
-    /// The role of the cluster.
-    pub side: Side,
-    /// The `host:port` addresses for the first contact, and for bootstrapping again when all known
-    /// brokers are gone.
-    pub bootstrap_servers: Vec<String>,
-    /// TLS and authentication.
-    pub secured: Secured,
-    /// Our client ID, as it appears in broker logs and quotas.
-    pub client_id: String,
-    /// The time limit of a TCP connection to one address.
-    pub connect_timeout: Duration,
-    /// The time limit of the first request on a connection, and of Metadata.
-    pub request_timeout: Duration,
-    /// The size of the socket buffers in bytes; `None` leaves it to the system.
-    pub socket_buffer_bytes: Option<u32>,
-    /// The largest response frame that is accepted, in bytes.
-    pub max_frame_bytes: usize,
-    /// The pauses between connection attempts to one broker, and between failed refreshes.
-    pub backoff: Backoff,
-    /// Metadata is refreshed after this time, even if nothing is missing (`metadata.max.age.ms`).
-    pub metadata_max_age: Duration,
-}
-
-impl ClusterOptions {
-    /// The default options for these servers.
-    pub fn new(side: Side, bootstrap_servers: Vec<String>) -> Self {
-        Self {
-            side,
-            bootstrap_servers,
-            secured: Secured::default(),
-            client_id: "truemirror".to_owned(),
-            connect_timeout: Duration::from_secs(5),
-            request_timeout: Duration::from_secs(10),
-            socket_buffer_bytes: None,
-            max_frame_bytes: ConnectionOptions::default().max_frame_bytes,
-            backoff: Backoff::default(),
-            metadata_max_age: Duration::from_secs(300),
-        }
-    }
-
-    /// Takes the settings that the configuration has for all connections.
-    pub fn configured(
-        side: Side,
-        servers: &[Address],
-        secured: &Secured,
-        connection: &config::Connection,
-    ) -> Self {
-        Self {
-            secured: secured.clone(),
-            client_id: connection.client_id.clone(),
-            connect_timeout: connection.connect_timeout,
-            request_timeout: connection.request_timeout,
-            socket_buffer_bytes: connection.socket_buffer_bytes,
-            ..Self::new(side, servers.iter().map(Address::to_string).collect())
-        }
-    }
-
-    /// The cluster's name for messages: the configured name, or else "the source" or "the
-    /// destination".
-    #[doc(hidden)]
-    pub fn name(&self) -> &str {
-        let label = self.secured.label.as_ref();
-        let name = label.and_then(|label| label.name.as_deref());
-        name.unwrap_or(UNNAMED_CLUSTERS[self.side])
-    }
-
-    /// Wraps a connection failure in an error that names this cluster.
-    #[doc(hidden)]
-    pub fn connect_error(&self, source: ConnectError) -> ClusterError {
-        let side = self.side;
-        self.labelled(ClusterError::Connect { side, source })
-    }
-
-    fn labelled(&self, error: ClusterError) -> ClusterError {
-        match &self.secured.label {
-            Some(label) => ClusterError::Labelled {
-                label: Arc::clone(label),
-                error: Box::new(error),
-            },
-            None => error,
-        }
-    }
-}
 
 /// A process has many handles on one cluster, and only the first of them logs its contact.
 fn log_first_contact(options: &ClusterOptions, cluster_id: &Arc<str>, connection: &Connection) {
