@@ -5,25 +5,22 @@
 //! If the state topic is deleted, the read model is the only copy, and the topic is restored from
 //! it.
 
+mod deletion;
+mod notes;
+mod topic_claims;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use tokio::sync::watch;
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::claims::QuotaNotes;
 use truemirror_domain::failback::history::History;
-use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::seen::Seen;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::standing::{MirrorTopicState, TopicClaims};
 use truemirror_domain::state_topic::compaction::Compaction;
-use truemirror_domain::state_topic::differences::NotedDifferences;
-use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::finished::Finished;
-use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords, OffsetsByPartition};
-use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about, notes_of};
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
@@ -37,6 +34,8 @@ use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
+
+pub use self::deletion::Deletion;
 
 /// Extracts a part of a record. It is a function and not a closure, so that it cannot capture the
 /// model: it runs under the read lock, and a second read would deadlock with a waiting writer.
@@ -253,86 +252,6 @@ impl ReadModel {
         self.note_values(kind, mirror, |_| Some(&()))
             .into_keys()
             .collect()
-    }
-
-    /// The log start of a partition when this cluster became its active cluster, if a mirror has
-    /// noted it for the topic with this id.
-    #[doc(hidden)]
-    pub fn active_from(&self, name: &TopicPartition, topic_id: TopicId) -> Option<i64> {
-        let shards = self.read();
-        let notes = shards.iter().flat_map(|followed| {
-            notes_about(followed.shown().notes(), NoteKind::ActiveFrom, &name.topic).into_values()
-        });
-        let log_starts = notes.filter_map(|note| note.active_from()?.of_topic(topic_id));
-
-        // A partition that is newer than the note has begun at 0.
-        log_starts
-            .map(|starts| starts.get(&name.partition).copied().unwrap_or(0))
-            .max()
-    }
-
-    /// The values of [`Note::FirstEnds`], by topic.
-    #[doc(hidden)]
-    pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
-        self.note_values(NoteKind::FirstEnds, mirror, Note::ends)
-    }
-
-    /// The values of [`Note::LateStart`], by topic.
-    #[doc(hidden)]
-    pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
-        self.note_values(NoteKind::LateStart, mirror, Note::late_start)
-    }
-
-    /// The value of [`Note::Differences`].
-    #[doc(hidden)]
-    pub fn differences(&self, mirror: &Arc<str>) -> NotedDifferences {
-        match self.note(&NoteKind::Differences.of_mirror(mirror)) {
-            Some(Note::Differences(noted)) => noted,
-            _ => NotedDifferences::new(),
-        }
-    }
-
-    /// True if an operator has dismissed the required action for this rescue topic, in any mirror.
-    #[doc(hidden)]
-    pub fn is_acknowledged(&self, rescue_topic: &Arc<str>) -> bool {
-        let mut mirrors = self.mirrors().into_keys();
-        mirrors.any(|mirror| {
-            self.note(&NoteKind::Acknowledged.of(&mirror, rescue_topic))
-                .is_some()
-        })
-    }
-
-    /// The value of [`Note::EarlyRescue`], at any mirror, including a deleted one.
-    #[doc(hidden)]
-    pub fn early_rescue(&self, rescue_topic: &Arc<str>) -> Option<EarlyRescue> {
-        let shards = self.read();
-        let mut notes = shards.iter().flat_map(|followed| {
-            notes_about(
-                followed.shown().notes(),
-                NoteKind::EarlyRescue,
-                rescue_topic,
-            )
-            .into_values()
-        });
-        notes.find_map(Note::early_rescue).cloned()
-    }
-
-    /// The value of [`Note::FailoverOffsets`], at any mirror.
-    #[doc(hidden)]
-    pub fn failover_offsets(&self, rescue_topic: &Arc<str>) -> Option<OffsetsByPartition> {
-        let mut mirrors = self.mirrors().into_keys();
-        mirrors.find_map(|mirror| {
-            match self.note(&NoteKind::FailoverOffsets.of(&mirror, rescue_topic)) {
-                Some(Note::FailoverOffsets(offsets)) => Some(offsets),
-                _ => None,
-            }
-        })
-    }
-
-    /// The quotas that a mirror claims.
-    #[doc(hidden)]
-    pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {
-        self.note_values(NoteKind::Quota, mirror, Note::quota)
     }
 
     /// The values of the notes of one kind, by topic.
@@ -704,100 +623,6 @@ impl ReadModel {
         stopped.next().unwrap_or(has_finished_here) && stopped.all(|is_stopped| is_stopped)
     }
 
-    /// True if the mirror must not start on this new topic: `stop --all` has stopped its topics,
-    /// and the pattern of such a topic also selects the new one. A topic with its own pattern is
-    /// the next stage of a migration.
-    #[doc(hidden)]
-    pub fn defers_new_topic(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        selects_together: impl Fn(&str, &str) -> bool,
-    ) -> bool {
-        let first = MirrorPartition::new(mirror, topic, 0);
-        if self.topic(mirror, topic).is_some() || self.partition(&first).is_some() {
-            return false;
-        }
-
-        let topics = self.topics(mirror);
-        let is_stopped = |record: &TopicValue| record.desired == DesiredState::Stopped;
-        let mut failed_over = topics.iter().filter(|(_, record)| record.stopped_with_all);
-        topics.values().all(is_stopped)
-            && failed_over.any(|(name, _)| selects_together(name, topic))
-    }
-
-    /// Which mirrors have or had this topic, according to this state topic. The caller adds the
-    /// facts that it has from elsewhere.
-    #[doc(hidden)]
-    pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
-        let tenure_of = |mirror: &Arc<str>| {
-            let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);
-            // A finished topic has lost its record, and still belongs to its clients.
-            recorded.or_else(|| {
-                let note = self.note(&NoteKind::Finished.of(mirror, topic))?;
-                (note == Note::Finished(Side::Destination)).then_some(MirrorTopicState::Stopped)
-            })
-        };
-        let others = self.mirrors().into_keys().filter(|other| other != mirror);
-
-        TopicClaims {
-            mirror: Arc::clone(mirror),
-            own: tenure_of(mirror),
-            others: others
-                .filter_map(|other| tenure_of(&other).map(|tenure| (other, tenure)))
-                .collect(),
-            deleted_mirrors: self.stopped_topics(topic),
-            copy: Seen::NOT_ASKED,
-            reverse_mirror: None,
-            on_divergence: None,
-        }
-    }
-
-    /// Another mirror that has the topic, so that `mirror` must leave it alone. The mirror that
-    /// records a topic first gets it. If both have recorded it, the one with the lower name does.
-    pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        self.topic_claims(mirror, topic).rival()
-    }
-
-    /// Another mirror that has stopped the topic, unless this mirror has begun with it. Such a
-    /// topic belongs to its clients.
-    pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        self.topic_claims(mirror, topic).stopped_by()
-    }
-
-    /// The mirror that stopped an existing topic, if `mirror` must leave the topic to its owner.
-    /// With `"recreate"` and `"truncate"` this also holds after the other mirror was deleted: the
-    /// topic could lose its records.
-    pub fn owned_since(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        topic_id: TopicId,
-        on_divergence: OnDivergence,
-    ) -> Option<Arc<str>> {
-        let claims = TopicClaims {
-            copy: Seen::Is(topic_id),
-            on_divergence: Some(on_divergence),
-            ..self.topic_claims(mirror, topic)
-        };
-        claims.left_to_clients_by()
-    }
-
-    /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with
-    /// the topic. `None` matches any id.
-    pub fn left_by(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        topic_id: Option<TopicId>,
-    ) -> Option<Arc<str>> {
-        let claims = TopicClaims {
-            copy: topic_id.map_or(Seen::NOT_ASKED, Seen::Is),
-            ..self.topic_claims(mirror, topic)
-        };
-        claims.stopped_by_deleted()
-    }
-
     /// True if the mirror has this source cluster and is not being deleted.
     pub fn is_of(&self, mirror: &Arc<str>, source_cluster_id: &Arc<str>) -> bool {
         let record = self.mirror(mirror).filter(|mirror| !mirror.deleting);
@@ -892,39 +717,6 @@ impl ReadModel {
             .filter(|(key, _)| !hidden.contains(&key.partition.topic))
             .filter_map(|(key, value)| pick(value).map(|part| (key.clone(), part)))
             .collect()
-    }
-}
-
-/// Tells whether a mirror is being deleted. A process that ran the mirror before its deletion does
-/// not start it again, whatever the configuration says. A process that started during the deletion
-/// starts the mirror after it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Deletion {
-    /// The result of the last check.
-    seen: bool,
-    /// This process has seen the mirror while it was not marked for deletion.
-    has_run_mirror: bool,
-}
-
-impl Deletion {
-    /// Reads the model. True if this process must not work on the mirror.
-    pub fn look(&mut self, model: &ReadModel, mirror: &Arc<str>) -> bool {
-        if model.is_loaded() {
-            let deleting = model.mirror(mirror).is_some_and(|value| value.deleting);
-            self.seen = deleting || (self.seen && self.has_run_mirror);
-            self.has_run_mirror |= !deleting;
-        }
-        self.seen
-    }
-
-    /// The result of the last [`Deletion::look`].
-    pub fn is_seen(&self) -> bool {
-        self.seen
-    }
-
-    /// True while this process waits for a deletion that began before its start.
-    pub fn is_of_others(&self) -> bool {
-        self.seen && !self.has_run_mirror
     }
 }
 

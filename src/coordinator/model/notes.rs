@@ -1,0 +1,97 @@
+//! Looks up notes in the read model, the in-memory copy of the state topic. A *note* is a small
+//! state record with one fact about a mirror or a topic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::claims::QuotaNotes;
+use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::state_topic::early_rescue::EarlyRescue;
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::notes::{Note, NoteKind, notes_about};
+use truemirror_domain::types::{TopicId, TopicPartition};
+
+use super::ReadModel;
+
+impl ReadModel {
+    /// The log start of a partition when this cluster became its active cluster, if a mirror has
+    /// noted it for the topic with this id.
+    #[doc(hidden)]
+    pub fn active_from(&self, name: &TopicPartition, topic_id: TopicId) -> Option<i64> {
+        let shards = self.read();
+        let notes = shards.iter().flat_map(|followed| {
+            notes_about(followed.shown().notes(), NoteKind::ActiveFrom, &name.topic).into_values()
+        });
+        let log_starts = notes.filter_map(|note| note.active_from()?.of_topic(topic_id));
+
+        // A partition that is newer than the note has begun at 0.
+        log_starts
+            .map(|starts| starts.get(&name.partition).copied().unwrap_or(0))
+            .max()
+    }
+
+    /// The values of [`Note::FirstEnds`], by topic.
+    #[doc(hidden)]
+    pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
+        self.note_values(NoteKind::FirstEnds, mirror, Note::ends)
+    }
+
+    /// The values of [`Note::LateStart`], by topic.
+    #[doc(hidden)]
+    pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
+        self.note_values(NoteKind::LateStart, mirror, Note::late_start)
+    }
+
+    /// The value of [`Note::Differences`].
+    #[doc(hidden)]
+    pub fn differences(&self, mirror: &Arc<str>) -> NotedDifferences {
+        match self.note(&NoteKind::Differences.of_mirror(mirror)) {
+            Some(Note::Differences(noted)) => noted,
+            _ => NotedDifferences::new(),
+        }
+    }
+
+    /// True if an operator has dismissed the required action for this rescue topic, in any mirror.
+    #[doc(hidden)]
+    pub fn is_acknowledged(&self, rescue_topic: &Arc<str>) -> bool {
+        let mut mirrors = self.mirrors().into_keys();
+        mirrors.any(|mirror| {
+            self.note(&NoteKind::Acknowledged.of(&mirror, rescue_topic))
+                .is_some()
+        })
+    }
+
+    /// The value of [`Note::EarlyRescue`], at any mirror, including a deleted one.
+    #[doc(hidden)]
+    pub fn early_rescue(&self, rescue_topic: &Arc<str>) -> Option<EarlyRescue> {
+        let shards = self.read();
+        let mut notes = shards.iter().flat_map(|followed| {
+            notes_about(
+                followed.shown().notes(),
+                NoteKind::EarlyRescue,
+                rescue_topic,
+            )
+            .into_values()
+        });
+        notes.find_map(Note::early_rescue).cloned()
+    }
+
+    /// The value of [`Note::FailoverOffsets`], at any mirror.
+    #[doc(hidden)]
+    pub fn failover_offsets(&self, rescue_topic: &Arc<str>) -> Option<OffsetsByPartition> {
+        let mut mirrors = self.mirrors().into_keys();
+        mirrors.find_map(|mirror| {
+            match self.note(&NoteKind::FailoverOffsets.of(&mirror, rescue_topic)) {
+                Some(Note::FailoverOffsets(offsets)) => Some(offsets),
+                _ => None,
+            }
+        })
+    }
+
+    /// The quotas that a mirror claims.
+    #[doc(hidden)]
+    pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {
+        self.note_values(NoteKind::Quota, mirror, Note::quota)
+    }
+}

@@ -1,0 +1,111 @@
+//! Determines which mirror owns a destination topic when several mirrors select the same name. It
+//! uses only the read model, the in-memory copy of the state topic.
+
+use std::sync::Arc;
+
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::seen::Seen;
+use truemirror_domain::side::Side;
+use truemirror_domain::standing::{MirrorTopicState, TopicClaims};
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::types::TopicId;
+
+use super::ReadModel;
+
+impl ReadModel {
+    /// True if the mirror must not start on this new topic: `stop --all` has stopped its topics,
+    /// and the pattern of such a topic also selects the new one. A topic with its own pattern is
+    /// the next stage of a migration.
+    #[doc(hidden)]
+    pub fn defers_new_topic(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        selects_together: impl Fn(&str, &str) -> bool,
+    ) -> bool {
+        let first = MirrorPartition::new(mirror, topic, 0);
+        if self.topic(mirror, topic).is_some() || self.partition(&first).is_some() {
+            return false;
+        }
+
+        let topics = self.topics(mirror);
+        let is_stopped = |record: &TopicValue| record.desired == DesiredState::Stopped;
+        let mut failed_over = topics.iter().filter(|(_, record)| record.stopped_with_all);
+        topics.values().all(is_stopped)
+            && failed_over.any(|(name, _)| selects_together(name, topic))
+    }
+
+    /// Which mirrors have or had this topic, according to this state topic. The caller adds the
+    /// facts that it has from elsewhere.
+    #[doc(hidden)]
+    pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
+        let tenure_of = |mirror: &Arc<str>| {
+            let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);
+            // A finished topic has lost its record, and still belongs to its clients.
+            recorded.or_else(|| {
+                let note = self.note(&NoteKind::Finished.of(mirror, topic))?;
+                (note == Note::Finished(Side::Destination)).then_some(MirrorTopicState::Stopped)
+            })
+        };
+        let others = self.mirrors().into_keys().filter(|other| other != mirror);
+
+        TopicClaims {
+            mirror: Arc::clone(mirror),
+            own: tenure_of(mirror),
+            others: others
+                .filter_map(|other| tenure_of(&other).map(|tenure| (other, tenure)))
+                .collect(),
+            deleted_mirrors: self.stopped_topics(topic),
+            copy: Seen::NOT_ASKED,
+            reverse_mirror: None,
+            on_divergence: None,
+        }
+    }
+
+    /// Another mirror that has the topic, so that `mirror` must leave it alone. The mirror that
+    /// records a topic first gets it. If both have recorded it, the one with the lower name does.
+    pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
+        self.topic_claims(mirror, topic).rival()
+    }
+
+    /// Another mirror that has stopped the topic, unless this mirror has begun with it. Such a
+    /// topic belongs to its clients.
+    pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
+        self.topic_claims(mirror, topic).stopped_by()
+    }
+
+    /// The mirror that stopped an existing topic, if `mirror` must leave the topic to its owner.
+    /// With `"recreate"` and `"truncate"` this also holds after the other mirror was deleted: the
+    /// topic could lose its records.
+    pub fn owned_since(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        topic_id: TopicId,
+        on_divergence: OnDivergence,
+    ) -> Option<Arc<str>> {
+        let claims = TopicClaims {
+            copy: Seen::Is(topic_id),
+            on_divergence: Some(on_divergence),
+            ..self.topic_claims(mirror, topic)
+        };
+        claims.left_to_clients_by()
+    }
+
+    /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with
+    /// the topic. `None` matches any id.
+    pub fn left_by(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        topic_id: Option<TopicId>,
+    ) -> Option<Arc<str>> {
+        let claims = TopicClaims {
+            copy: topic_id.map_or(Seen::NOT_ASKED, Seen::Is),
+            ..self.topic_claims(mirror, topic)
+        };
+        claims.stopped_by_deleted()
+    }
+}
