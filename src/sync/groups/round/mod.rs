@@ -3,8 +3,9 @@
 //! destination. A `Scope` says which groups and topics the round covers. Retrying a failed round is
 //! up to the caller.
 
-use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+mod source_offsets;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,6 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
-use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::commit_lanes::CommitLanes;
 use truemirror_kafka::consumer_groups::listing::GroupListing;
 
@@ -40,13 +40,6 @@ use crate::jobs::source_topics::{topic_ids, unchanged};
 
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-
-/// A periodic round skips a source group coordinator that takes longer than this to respond.
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// After this many incomplete listings in a row, one round waits for the full request timeout, so
-/// that the groups of a consistently slow coordinator are synced too.
-const SHORT_WAITS: u32 = 5;
 
 /// The job that copies the committed offsets of one mirror.
 pub(super) struct OffsetCopy {
@@ -517,107 +510,6 @@ impl OffsetCopy {
 
         let listed = listing.complete().ok()?.offsets.into_iter();
         Some(listed.map(|(group, _)| group).collect())
-    }
-
-    fn coordinator_timeout(&self, scope: &Scope) -> Duration {
-        let whole = self.context.request_timeout;
-        match scope {
-            Scope::All if self.short_waits == SHORT_WAITS => whole,
-            Scope::All | Scope::Busy(_) => whole.min(COORDINATOR_TIMEOUT),
-            Scope::Stopped(_) | Scope::Switching(_) => whole,
-        }
-    }
-
-    /// The offsets that the source's groups have committed for these partitions.
-    async fn read_source(
-        &mut self,
-        scope: &Scope,
-        copies: &Copies,
-        records: &RoundRecords,
-        stats: &mut RoundStats,
-    ) -> OffsetsByGroup {
-        let failed_before = stats.failed;
-        let source = &self.context.source;
-        let limit = self.coordinator_timeout(scope);
-        let mut responses = if let Scope::Busy(groups) = scope {
-            let groups = Vec::from_iter(groups.iter().cloned());
-            read::read_named(source, &groups, &self.shares, limit, stats).await
-        } else {
-            let is_selected = |group: &str| self.settings.filter.matches(group);
-            let known = self.listed_groups.get_or_insert_with(|| records.groups());
-            let listing = GroupListing::read(source, &is_selected, known, limit).await;
-            stats.note_coverage(source, &listing.coverage);
-            self.shares.clear();
-            listing.by_broker
-        };
-        self.carrier
-            .extract_client_offsets(&self.context, &mut responses)
-            .await;
-
-        let copied: HashSet<_> = copies.keys().collect();
-        let model = self.context.states.model();
-        let mirrored = LazyCell::new(|| model.unstopped_topics(&self.context.mirror));
-
-        let mut at_source = OffsetsByGroup::new();
-        for (broker, response) in responses {
-            let response = match response {
-                Ok(response) => response,
-                Err(error) => {
-                    stats.unreached(&format!("groups of source broker {}", broker.0), &error);
-                    continue;
-                }
-            };
-
-            stats.others += response.others;
-            stats.unstable += response.unstable;
-            self.shares.extend(response.shares);
-
-            for (group, offsets) in response.offsets {
-                let mut offsets = match offsets {
-                    Ok(offsets) => offsets,
-                    Err(code) => {
-                        let what = format!("group {} on the source", in_prose(&group));
-                        stats.of_group(&self.context.source, &group, &what, code);
-                        continue;
-                    }
-                };
-
-                // A group without stable offsets may be about to commit in these topics.
-                let is_new = offsets.is_empty();
-                let uncopied: Vec<_> = offsets
-                    .extract_if(.., |name, _| !copied.contains(name))
-                    .collect();
-                let reads_copied_topics = !offsets.is_empty();
-                for (name, _) in uncopied {
-                    if mirrored.contains(&name.topic) {
-                        stats.has_unsynced_offsets = true;
-                    } else if reads_copied_topics {
-                        stats.other_inputs.insert(name.topic, Arc::clone(&group));
-                    }
-                }
-
-                if (is_new || reads_copied_topics) && response.open.contains(&group) {
-                    let group = in_prose(&group);
-                    stats.deferred = Some(format!(
-                        "group {group} has a pending transactional offset commit"
-                    ));
-                }
-                if reads_copied_topics {
-                    at_source.insert(group, offsets);
-                }
-            }
-        }
-
-        match scope {
-            Scope::All if stats.failed == failed_before => {
-                self.listed_groups = Some(at_source.keys().cloned().collect());
-                self.short_waits = 0;
-            }
-            Scope::All => self.short_waits = (self.short_waits + 1) % (SHORT_WAITS + 1),
-            Scope::Busy(_) | Scope::Stopped(_) | Scope::Switching(_) => {}
-        }
-        stats.groups = at_source.len();
-        at_source
     }
 
     /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its
