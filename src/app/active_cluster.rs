@@ -1,6 +1,6 @@
-//! Serves `/api/v1/active`, which tells clients and load balancers which cluster of a pair is
-//! active. It works from this process's view of both state topics and never waits for the other
-//! cluster, which may be down.
+//! Serves `/api/v1/active`, which tells clients and load balancers which cluster of a pair (two
+//! mirrors in opposite directions) is active. It works from this process's view of the state topics
+//! of both clusters, and never waits for the other cluster, which may be down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,9 +104,10 @@ fn switching(context: &MirrorContext) -> Topics {
         .unwrap_or_default()
 }
 
-/// The active topics that may still have the write fence (the ACLs that deny writes) from the other
-/// site's last switch. A failover removes the fence but cannot update that site's state topic, so
-/// the ACLs themselves have to be checked.
+/// Returns the topics that are active on this cluster but may still have a write fence (ACLs that
+/// deny writes), which the other site added during its last switch. A failover removes these ACLs
+/// but cannot update the other site's state topic. That topic may thus list fences that are gone,
+/// so the ACLs themselves have to be checked.
 async fn left_fences(context: &MirrorContext, pairing: &Pairing, plan: &Plan) -> Topics {
     let their_states = pairing.records().there;
     let mut topics = Topics::from_iter(pairing.their_fences().into_keys());

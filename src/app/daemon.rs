@@ -1,6 +1,6 @@
 //! Builds and starts the components of a truemirror process: its membership in the group of
-//! processes, the coordinators of the state topic, the mirrors, the background monitors and the
-//! listener for commands.
+//! processes, the writers of the internal state topic (`Coordinators`), the mirrors, the background
+//! monitors and the listener for commands.
 //!
 //! Signals, configuration reloads and HTTP are left to the caller, so that a simulation can run a
 //! `Daemon` too.
@@ -206,7 +206,8 @@ impl<'a> Startup<'a> {
         Ok(group)
     }
 
-    /// Starts the coordinators of the state topic.
+    /// Starts the tasks that write the partitions of the state topic that are assigned to this
+    /// process.
     fn start_coordinators(
         &mut self,
         identity: &Identity,

@@ -12,8 +12,9 @@ use truemirror_kafka::network::connect::BadAddress;
 use truemirror_security::FileError;
 use truemirror_sync::topics::TopicsError;
 
-/// Container runtimes kill a process 10 s after the stop signal. Mirrors and coordinators wait 2.5
-/// s for in-flight appends, and the HTTP endpoint, which stops last, waits 2 s.
+/// How long a shutdown may take. Container runtimes kill a process 10 s after the stop signal. The
+/// mirrors and the writers of the state topic wait 2.5 s for in-flight appends, and the HTTP
+/// endpoint, which stops last, waits 2 s.
 pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Why the daemon could not start or did not shut down cleanly.
@@ -27,7 +28,7 @@ pub enum AppError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// The port of the listener is not available.
+    /// The port of the listener, which receives commands, is not available.
     #[error("cannot listen on {addr} (listener.bind)")]
     BindListener {
         /// The configured address.
@@ -62,7 +63,8 @@ pub enum AppError {
         /// The cause.
         source: TopicsError,
     },
-    /// The process is not a member of the group.
+    /// The process could not join the consumer group in which the truemirror processes share their
+    /// work.
     #[error(
         "cannot join the consumer group of the truemirror processes (group.id, group.member_id)"
     )]

@@ -77,8 +77,9 @@ pub(super) struct MirrorBuilder<'a> {
     pub(super) memory_share: Arc<AtomicUsize>,
     /// Cancelled when source and destination are known to be different clusters.
     pub(super) clusters_differ: CancellationToken,
-    /// The takeover client of the process's first mirror. Later mirrors share its lock, because a
-    /// process can register as only one broker at a time.
+    /// The client with which the process's first mirror temporarily joins the destination cluster
+    /// as a broker (a takeover). Later mirrors share its lock, because a process can register as
+    /// only one broker at a time.
     pub(super) first_takeover: &'a mut Option<Takeover>,
 }
 
@@ -100,8 +101,9 @@ impl MirrorBuilder<'_> {
         self.set_pairing(&context, &upstream);
         let takeover = self.takeover(&context);
 
-        // One entry per topic whose logs are being compared. If the queue is full, the mirror
-        // retries.
+        // On this channel, the data path asks for the config overrides of a mirrored topic to be
+        // applied. It needs one entry per topic whose logs are being compared. If the queue is
+        // full, the data path retries.
         let (hold, hold_requests) = mpsc::channel(256);
         let configs = ConfigSync {
             context: context.clone(),
@@ -155,7 +157,8 @@ impl MirrorBuilder<'_> {
         Ok((view, tasks))
     }
 
-    /// Each mirror has its own connections to both clusters, and its own stop token.
+    /// Builds the context that the tasks of the mirror share. Each mirror has its own connections
+    /// to both clusters, and its own cancellation token.
     fn context(&self, topics: watch::Receiver<Arc<TopicSet>>) -> Result<MirrorContext, AppError> {
         let Self {
             config,
@@ -216,7 +219,7 @@ impl MirrorBuilder<'_> {
 
     fn set_pairing(&self, context: &MirrorContext, upstream: &Upstream) {
         // A drill (a failover rehearsal) copies the settings of its mirror, but runs in one
-        // direction only.
+        // direction only. So it is not linked to a mirror in the opposite direction.
         let pairing = if is_of_drill(&self.mirror.name) {
             None
         } else {
@@ -249,7 +252,8 @@ impl MirrorBuilder<'_> {
         servers.map(Address::to_string).collect()
     }
 
-    /// `None` if consumer offset sync is disabled.
+    /// Returns the filter for the groups whose offsets are synced, or `None` if consumer offset
+    /// sync is disabled.
     fn copied_groups(&self) -> Option<NameFilter> {
         let groups = &self.mirror.groups;
         groups.sync.then(|| groups.filter.clone())
@@ -399,8 +403,8 @@ impl MirrorBuilder<'_> {
             view.switcher.clone().watch_final_configs(),
             epochs::run(context.clone()),
             finishing::run(context.clone()),
-            // Also runs with `read_only = "detect"`, to remove the ACLs of an earlier
-            // configuration.
+            // With `read_only = "detect"`, no ACLs deny writes to the mirrored topics. The job runs
+            // anyway, to remove the ACLs that an earlier configuration has created.
             read_only::run(read_only),
             view.write_fence.clone().run(),
             source_watch::run(
@@ -506,7 +510,7 @@ impl MirrorBuilder<'_> {
 }
 
 impl MirrorTasks {
-    /// Ends all tasks of the mirror.
+    /// Returns the token that ends all tasks of the mirror when it is cancelled.
     pub(super) fn stop_token(&self) -> CancellationToken {
         self.context.stop.clone()
     }
@@ -539,7 +543,8 @@ impl MirrorTasks {
         context.source.close().await;
         context.destination.close().await;
         if outcome.is_ok() {
-            // The state topic must not wait for a mirror that has ended.
+            // The state topic is not created until every mirror has cancelled this token. A mirror
+            // that has ended must not block that.
             self.clusters_differ.cancel();
         }
         outcome

@@ -35,8 +35,8 @@ pub(super) struct Mirrors {
     work: watch::Sender<Arc<[MirrorWork]>>,
     /// Memory limit of each mirror.
     memory_share: Arc<AtomicUsize>,
-    /// The takeover of the first mirror. All mirrors share its lock, because the process has one
-    /// broker id and one port.
+    /// The client with which the first mirror temporarily joins the destination cluster as a
+    /// broker. All mirrors share its lock, because the process has one broker id and one port.
     takeover: Option<Takeover>,
 }
 
@@ -88,7 +88,7 @@ impl Mirrors {
         self.views.subscribe()
     }
 
-    /// The work of all mirrors, for the assignment.
+    /// Returns the work of all mirrors, which is to be distributed among the truemirror processes.
     pub(super) fn work(&self) -> watch::Receiver<Arc<[MirrorWork]>> {
         self.work.subscribe()
     }
@@ -196,9 +196,9 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Remembers the old topic filters of changed mirrors, because topics that the new filter no
-    /// longer selects may have to be stopped. Removing a mirror stops no topics, even if the mirror
-    /// is added again later.
+    /// Remembers the old topic filters of changed mirrors. For a topic that the new filter no
+    /// longer selects, mirroring may have to be stopped, which makes the topic writable. Removing a
+    /// whole mirror does not do that to any topic, even if the mirror is added again later.
     fn remember_filters(&mut self, changes: &Changes) {
         for name in &changes.removed {
             self.earlier.remove(name);

@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(super) struct Owners {
     pub(super) mirror: Arc<str>,
-    /// The data path of this process.
+    /// Reports on the partitions that this process replicates itself.
     pub(super) observer: Observer,
     pub(super) sidecar_id: Arc<str>,
     pub(super) group: GroupHandle,

@@ -1,6 +1,7 @@
 //! Supplies the status page with each mirror's readiness report (its *verdict*), and adds the age
-//! of the synced consumer offsets. Only the process that syncs the offsets knows that age. At the
-//! active site of a pair, that process runs at the other site and has to be queried.
+//! of the synced consumer offsets. Only the process that syncs the offsets knows that age, and it
+//! runs next to the standby cluster. A page that is served at the active site therefore has to
+//! query a process at the other site.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,8 +21,9 @@ use crate::view::View;
 /// After this time, the status page shows a cluster as not responding.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(4);
 const AGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The backoff after a listener has not responded. A firewall between the sites must not delay
-/// every verdict, and rejected credentials must not flood the other site's log.
+/// How long a process is not queried again after it has failed to respond. A firewall between the
+/// sites must not delay every verdict, and rejected credentials must not flood the other site's
+/// log.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 pub(crate) fn source(view: View) -> ReportSource {
@@ -38,6 +40,7 @@ pub(crate) fn applications_source(view: View) -> ReportSource {
 
 struct PageVerdicts {
     view: View,
+    /// When each process last failed to respond.
     failed_at: Mutex<BTreeMap<Address, Instant>>,
 }
 
@@ -98,7 +101,8 @@ impl PageVerdicts {
     }
 }
 
-/// `None` for a loopback address of another host, which would reach the wrong program from here.
+/// Returns the address at which `process` receives requests. Returns `None` for a loopback address
+/// of another host, which would reach the wrong program from here.
 fn usable_listener(process: &Process, own_host: &str) -> Option<Address> {
     let listener: Address = process.listener.parse().ok()?;
     let is_loopback = listener

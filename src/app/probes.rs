@@ -36,11 +36,12 @@ pub(crate) struct Probes {
     pub(crate) view: View,
     /// Separate from the connections of other requests, because a timeout closes the connection.
     pub(crate) peers: Peers,
-    /// The broker id of takeovers.
+    /// The broker id under which truemirror itself temporarily joins the destination cluster. It is
+    /// not a real broker, so it is not probed.
     pub(crate) takeover_broker: Option<BrokerId>,
 }
 
-/// Yields its target, and true if the path has failed.
+/// A running probe. It yields its target, and true if the target could not be reached.
 type Probe<'p> = BoxFuture<'p, (Target, bool)>;
 
 fn probe<'p>(target: Target, request: impl Future<Output = Option<()>> + Send + 'p) -> Probe<'p> {
@@ -113,7 +114,7 @@ impl Probes {
         brokers.map(|id| probe(target(id), ping(id))).collect()
     }
 
-    /// True for each path that has failed.
+    /// Probes all targets, and returns for each of them whether the probe has failed.
     async fn probe_all(&self, mirrors: &[MirrorView]) -> BTreeMap<Target, bool> {
         let others = self.view.others();
         if others.is_empty() {
@@ -228,7 +229,7 @@ impl Probes {
     }
 
     /// True if a request to the source has failed here, or if the source has not responded recently
-    /// while topics are being stopped.
+    /// while a switch or failover is making topics writable.
     fn may_be_unreachable(&self, mirror: &MirrorView) -> bool {
         let contact = mirror.source_contact.view();
         let is_quiet = contact
@@ -237,6 +238,7 @@ impl Probes {
         contact.error.is_some() || (is_quiet && self.is_stopping(&mirror.configured.name))
     }
 
+    /// True while a switch or failover is making a topic of the mirror writable.
     fn is_stopping(&self, mirror: &Arc<str>) -> bool {
         let topics = self.view.states.model().topics(mirror);
         topics
@@ -244,6 +246,7 @@ impl Probes {
             .any(|topic| topic.desired == DesiredState::Stopped && topic.is_unfinished())
     }
 
+    /// True if this process is leaving the mirror to processes with better connectivity.
     fn has_withdrawn_from(&self, mirror: &Arc<str>) -> bool {
         let duty = Duty::Mirror(Arc::clone(mirror));
         self.view.group.paths().borrow().withdrawn.contains(&duty)

@@ -1,5 +1,6 @@
 //! Logs a line whenever this site's cluster becomes the active cluster or the standby. The role is
-//! derived from each topic's replication direction, which the failback planner decides.
+//! derived from each topic's replication direction, which the failback planner computes from the
+//! state topics of both clusters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,12 +25,15 @@ const INTERVAL: Duration = Duration::from_secs(10);
 enum Role {
     Active,
     Standby,
+    /// Active for some topics, and the standby for others.
     PartlyActive,
+    /// Both clusters were made active, and neither site knew of the other's command.
     Conflict,
 }
 
 impl Role {
-    /// `None` while no topic has a direction.
+    /// Derives the role from the directions of all topics. Returns `None` while no topic has a
+    /// direction.
     fn of(directions: &[Direction]) -> Option<Self> {
         let has = |direction| directions.contains(&direction);
         if has(Direction::Conflict) {
@@ -80,7 +84,9 @@ fn log_new_role(view: &View, mirror: &MirrorView, logged: &mut BTreeMap<Arc<str>
         return;
     };
 
-    // When a site comes back after an outage, its own state topic still says that it is active.
+    // When a site comes back after an outage, its own state topic still says that it is active,
+    // although the other site may have failed over. So the first role is not logged until the other
+    // site's state topic is readable, unless that role is standby.
     let is_other_site_unread = plan.is_some_and(|plan| plan.link == Link::Unreadable);
     if is_other_site_unread && role != Role::Standby && !logged.contains_key(name) {
         return;

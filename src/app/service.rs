@@ -30,7 +30,8 @@ use truemirror_wire::switch_record::SwitchResult;
 
 use crate::view::View;
 
-/// How long stopping a topic waits for the final sync of ACLs, quotas and group configs.
+/// How long the final sync of ACLs, quotas and group configs may take when mirroring of a topic is
+/// stopped.
 const LAST_ROUNDS: Duration = Duration::from_secs(2);
 
 /// The service that handles the listener's requests.
@@ -217,7 +218,8 @@ impl Sources for View {
         Box::pin(async move {
             if let Some(configs) = configs {
                 let jobs = Arc::clone(&configs.context.jobs);
-                // Each job logs its own failure, which does not hold up the stop.
+                // Each job logs its own failure. Mirroring of the topics is stopped even if one
+                // fails.
                 let _outcomes = tokio::join!(
                     configs.last_round(&topics),
                     tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds())

@@ -18,8 +18,8 @@ const CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between two checks while all is well.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
-/// A state partition is ready after its first write. If that takes longer than this, the topic is
-/// reported as unwritable even without a known cause.
+/// A partition of the state topic is ready after its first write. If that takes longer than this,
+/// the topic is reported as unwritable even without a known cause.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct StateWatch {

@@ -1,4 +1,4 @@
-//! Periodically checks the failover readiness of the mirrors that this process coordinates, and
+//! Periodically checks the failover readiness of the mirrors whose state this process writes, and
 //! publishes each result (a *verdict*, computed by `readiness`) to the log and the metrics.
 //!
 //! Differences between the clusters that persist are saved as a *note*, a record in the state topic
@@ -29,7 +29,8 @@ use crate::view::{MirrorView, View};
 /// other site is logged within a minute.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// The minimum interval, used after a job's status or a note has changed.
+/// The minimum interval between two checks. It applies after the status of a background job or the
+/// note about differences has changed.
 const SPACING: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
@@ -94,8 +95,8 @@ async fn until_job_status_changes(view: &View) {
     }
 }
 
-/// Saves the persistent differences, and returns true if the note changed. A failed write is
-/// retried by the next check.
+/// Saves the lasting differences between the clusters as a note, and returns true if the note
+/// changed. A failed write is retried by the next check.
 async fn note_differences(
     mirror: &MirrorView,
     comparison: &ClusterComparison,
@@ -171,8 +172,8 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
     for verdict in verdicts {
         let mirror = &verdict.mirror;
         for finding in &verdict.findings {
-            // Such a finding only repeats that the source is unreachable, which has already been
-            // logged.
+            // A topic that appears hidden, with the severity `Wait`, only means that the source is
+            // unreachable. That has already been logged.
             let awaits_source = finding.is(Code::TopicHidden) && finding.severity == Severity::Wait;
             if awaits_source || !finding.rules().is_logged {
                 continue;
@@ -188,8 +189,9 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
     current
 }
 
-/// Withdraws the operator's consent to finish a migration without reading the old cluster's end
-/// offsets, once they are readable again. The consent covers one outage, not a later one.
+/// An operator can allow `truemirror finish` to end a migration although the old cluster's end
+/// offsets cannot be read. This withdraws that consent for the topics whose end offsets are
+/// readable again, because it covers one outage and not a later one.
 async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
     let MirrorContext { mirror, states, .. } = &view.lister.context;
     let mut readable = states
@@ -212,8 +214,10 @@ async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
         .ok()
 }
 
-/// Removes obsolete notes: the source's initial end offsets once the copy has reached them, and the
-/// notes about rescue topics that have been deleted.
+/// Removes two kinds of obsolete notes. One stores the end offsets that the source had when
+/// mirroring began, and is obsolete once the copy has reached them. The other is about a rescue
+/// topic (where records are saved before a diverged standby is truncated), and is obsolete once
+/// that topic has been deleted.
 async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     let MirrorContext {
         mirror,
@@ -246,8 +250,9 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         .ok()?;
     let ends = topic_ends(destination, &metadata, &names, OffsetKind::HighWatermark).await;
 
-    // The topic may have been stopped during the requests. Records from producers would then be
-    // mistaken for mirrored ones.
+    // Mirroring of the topic may have been stopped during the requests above, which makes it
+    // writable. Records from producers would then be mistaken for mirrored ones, so `is_held`
+    // checks again that the topic is still mirrored.
     first_ends.retain(|name, first_ends| {
         let Some(ends) = ends.get(name) else {
             return false;

@@ -23,10 +23,13 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use crate::view::{MirrorView, View};
 
 pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of each request for the report on applications. All of them must fit into one call.
+/// The timeout of each Kafka request for the report on consumer groups (`describe --groups`). It is
+/// short because the report takes several such requests, and the command that asked for it waits
+/// for all of them within its own timeout.
 const APPLICATIONS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The timeout of an urgent request, if the source has already been unresponsive for this long.
-/// Also how long this process tries on its own before it asks the others.
+/// The timeout of an urgent readiness request, if the source has already been unresponsive for this
+/// long. It is also how long this process tries to reach the clusters on its own before it asks the
+/// other processes.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,7 +67,8 @@ impl View {
         serde_json::from_slice(&response.report).ok()
     }
 
-    /// A cluster is reported as unreachable only if no process can reach it.
+    /// Returns the verdicts of the requested mirrors. A cluster is reported as unreachable only if
+    /// no process can reach it.
     #[truemirror_host::boxed]
     pub(crate) async fn report(&self, request: DescribeReadinessRequest) -> Report {
         let is_loading = !self.states.model().is_loaded();
@@ -103,16 +107,16 @@ impl View {
         serde_json::to_vec(&join_all(inspections).await).unwrap_or_default()
     }
 
-    /// True if this process has no lease, has not loaded the state topic, or has a connectivity
-    /// problem.
+    /// True if this process may not make decisions because its last group heartbeat is too old (its
+    /// lease has expired), has not loaded the state topic, or has a connectivity problem.
     fn is_impaired(&self) -> bool {
         !self.group.lease().may_decide()
             || !self.states.model().is_loaded()
             || *self.group.paths().borrow() != Paths::default()
     }
 
-    /// A request may also refer to a mirror by the name of its pair. An empty list means all
-    /// mirrors.
+    /// Whether a request for the mirrors `requested` includes `mirror`. A request may also name the
+    /// mirror in the opposite direction (its pair). An empty list means all mirrors.
     fn is_requested(&self, mirror: &Arc<str>, requested: &[Arc<str>]) -> bool {
         let has_pair = || {
             let pairing = self.states.pairing(mirror);
@@ -176,7 +180,8 @@ impl View {
     ) -> Vec<Verdict> {
         let observations = match depth {
             Depth::Names | Depth::Contact => Observations::new(),
-            // A failover must not wait for an unresponsive process. The failover's result includes
+            // The observations come from the processes that replicate the partitions, and a
+            // failover must not wait for one that is unresponsive. The failover's result includes
             // the observations anyway.
             Depth::Findings => timeout(limit / 4, mirror.owners.observe())
                 .await
@@ -227,11 +232,13 @@ impl View {
     }
 }
 
-/// The recent reads of the sync jobs, with the errors of the topics that they keep retrying.
+/// Returns what the sync jobs have recently read from the clusters, and adds the errors of the
+/// topics whose preparation keeps being retried.
 fn job_reads(mirror: &MirrorView) -> JobReads {
     let mut reads = mirror.jobs.recent_reads(mirror.inspector.grace_period());
 
-    // A stopped topic does not need its source any more.
+    // A topic whose mirroring was stopped does not need its source any more, so its errors are left
+    // out.
     let context = &mirror.lister.context;
     let is_stopped = |topic| {
         context

@@ -66,7 +66,7 @@ pub(super) struct MirrorView {
 }
 
 impl MirrorView {
-    /// The line for `/readyz` while the first request to the source is still pending.
+    /// Returns the line for `/readyz` while the first request to the source is still pending.
     fn awaited_source(&self) -> Option<String> {
         let contact = self.source_contact.view_of_responses();
         let has_cluster_id = self.lister.context.source.cluster_id().is_some();
@@ -171,8 +171,8 @@ impl View {
             .map(|mirror| (&*mirror.configured.name, mirror.topics.borrow().known));
         missing.extend(unknown_work(may_lead, knows_topics));
 
-        // An unresponsive source does not block readiness, but the conditions above wait for its
-        // first topic listing, so it is worth mentioning.
+        // An unresponsive source is not itself a reason to be unready. But the conditions above
+        // wait until the first request for its topics has ended, so the message mentions it.
         if !missing.is_empty() {
             missing.extend(mirrors.iter().filter_map(MirrorView::awaited_source));
         }
@@ -253,12 +253,13 @@ impl View {
             .unwrap_or_default()
     }
 
-    /// Asks all other processes to describe their mirrors, on each request.
+    /// Returns a callback that asks all other processes to describe their mirrors, each time it is
+    /// called.
     pub(super) fn peers_source(&self, secured: Secured) -> http::PeersSource {
         let view = self.clone();
 
-        // These connections are separate from the coordinator's, because a timeout closes a
-        // connection and would abort the state changes in flight on it.
+        // These connections are separate from those that forward state changes to other processes,
+        // because a timeout closes a connection and would abort the changes in flight on it.
         let connections = Arc::new(Peers::new(secured));
         Arc::new(move || {
             let requests = view
@@ -347,8 +348,9 @@ fn destination_view(mirrors: &[MirrorView]) -> ContactView {
     best.unwrap_or_default()
 }
 
-/// The leader of the group assigns no work, not even the state topic, before it knows the topics of
-/// all mirrors.
+/// Returns the line for `/readyz` if this process may be the group leader and does not know the
+/// topics of some mirror yet. Until it knows those of all mirrors, the leader assigns no work, not
+/// even the partitions of the state topic.
 fn unknown_work<'n>(
     may_lead: bool,
     mut knows_topics: impl Iterator<Item = (&'n str, bool)>,
@@ -393,7 +395,8 @@ fn show_group(
     metrics.brokers_without_sidecar.set(gauge_value(alone));
 }
 
-/// Number of brokers without a member on their host; 0 if no member has a `broker_id`.
+/// Counts the brokers that have no truemirror process (sidecar) on their host. Returns 0 if no
+/// process has a `broker_id`.
 fn without_sidecar(brokers: &BTreeSet<BrokerId>, members: &[Identity]) -> usize {
     let beside: BTreeSet<BrokerId> = members
         .iter()
@@ -426,7 +429,8 @@ fn group_status(
     }
 }
 
-/// The records of these mirrors in the state topic. Leaves out mirrors without records.
+/// Returns what the state topic stores about these mirrors. Leaves out mirrors for which it stores
+/// nothing.
 fn recorded_mirrors<'n>(
     model: &ReadModel,
     names: impl Iterator<Item = &'n str>,
@@ -463,8 +467,9 @@ fn recorded_mirrors<'n>(
     recorded
 }
 
-/// Sets the gauge of stopped topics whose source has received more records. The label names only
-/// the first producer, so that additional producers do not start new time series.
+/// Sets the gauge for records that were written to a source topic after its mirroring was stopped.
+/// The label names only the first producer, so that additional producers do not start new time
+/// series.
 fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
     let mirrors = model.mirrors().into_keys();
     let late_writes: Vec<_> = mirrors
@@ -511,7 +516,8 @@ fn delay_stops(mirror: &mut MirrorStatus, rounds: &PendingFinalSyncs) {
     }
 }
 
-/// The partitions of a mirror that are in the state topic and not among `own`.
+/// Returns the partitions of a mirror that the state topic lists and that are not among `own`, the
+/// partitions that this process replicates.
 fn partitions_elsewhere(
     model: &ReadModel,
     mirror: &Arc<str>,
@@ -563,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_without_a_sidecar_count_only_if_a_member_has_a_broker_id() {
+    fn brokers_without_a_local_process_are_counted_only_if_some_process_has_a_broker_id() {
         let brokers = BTreeSet::from([1, 2, 3].map(BrokerId));
         for (members, wanted) in [
             (vec![], 0),
@@ -583,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_does_not_know_the_topics_is_not_ready() {
+    fn a_group_leader_that_does_not_know_the_topics_of_every_mirror_is_not_ready() {
         let mirrors = [("a", true), ("b", false)];
         for (leads, known, said) in [(true, 2, true), (true, 1, false), (false, 2, false)] {
             let message = unknown_work(leads, mirrors.into_iter().take(known));

@@ -24,8 +24,9 @@ use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
-/// The time limit of `failover --wait` without `--timeout`. It is long enough to wait for new
-/// partitions, the last records and the last consumer offsets of a source that has responded.
+/// The time limit of `failover --wait` without `--timeout`. If the source has responded, a failover
+/// first waits for its new partitions, its last records and its last consumer offsets. The limit is
+/// long enough for all three.
 const DEFAULT_STOP_WAIT: Duration = Duration::from_secs(240);
 
 /// The command line.

@@ -8,8 +8,8 @@ pub const FAILED: u8 = 1;
 pub const USAGE: u8 = 2;
 /// A failover now would lose more than --max-loss or --max-lag allow.
 pub const ABOVE_LIMIT: u8 = 3;
-/// `status`: a switch would work, but the operator needs to take action. `replay`: keys were
-/// written concurrently with the replay.
+/// `status`: a switch would work, but the operator needs to take action. `replay`: applications
+/// wrote some keys while the command was resending older records with the same keys.
 pub const ACTION_NEEDED: u8 = 4;
 /// `stop --wait`: the topics are writable, but records below the last stable offset were left on a
 /// source that is reachable.

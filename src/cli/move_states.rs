@@ -29,7 +29,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 
-/// Returns the text for the operator.
+/// Copies the state topic to the topic `to`, and returns the text for the operator.
 pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
     let from = config.state.topic.as_str();
     let request_timeout = config.destination.connection.request_timeout;
@@ -165,7 +165,7 @@ async fn log_ranges(
     Ok(ranges)
 }
 
-/// Returns the number of records.
+/// Copies one partition to the topic `to`, and returns the number of records copied.
 async fn copy_partition(
     cluster: &Cluster,
     old: TopicPartition,

@@ -98,7 +98,9 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
     Ok(exit::DONE)
 }
 
-/// A process never guesses its site, because the wrong site would mirror in the opposite direction.
+/// Fails if the file configures both sites and nothing says at which one this process runs. A
+/// process never guesses its site, because with the wrong site it would mirror in the opposite
+/// direction.
 fn require_site(config: &Config) -> Result<(), String> {
     if config.other_site.is_some()
         && config.site.is_none()
@@ -128,7 +130,7 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
         Err(error) => return Err(failed(error)),
     }
 
-    // The operator wants to check the new file.
+    // `init` returns a value only if the operator wants to check the new file.
     let path = &args.config.config;
     let config = Config::load(path, None).map_err(bad_config)?;
     let sites = Sites::load(config, path).map_err(bad_config)?;
@@ -233,7 +235,8 @@ fn move_states(args: &MoveStatesArgs, site: Option<&str>) -> Result<u8, Reported
     let (config, runtime) = prepare(&args.config, site, Some(ERRORS_AND_REPORT))?;
     let moved = runtime.block_on(crate::move_states::run(&config, &args.to));
 
-    // All processes at the site are stopped for the move, so the command logs itself.
+    // All processes at the site are stopped for the move, so none of them can log the command. It
+    // writes the log line itself.
     let report = CommandReport {
         name: "move-states",
         mirror: None,

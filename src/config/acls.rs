@@ -60,8 +60,8 @@ impl AclFilter {
     }
 
     /// Sets the mirrored topics. The filter never selects an ACL that denies Write on them to all
-    /// users. A source has such an ACL while it is itself a destination. Its copy would block all
-    /// writers after a failover.
+    /// users. truemirror creates such an ACL on a source while that cluster is itself the
+    /// destination of a mirror. A copy of the ACL would block all producers after a failover.
     pub(super) fn set_mirrored(&mut self, topics: TopicFilter) {
         self.mirrored = topics;
     }
@@ -91,8 +91,9 @@ impl AclFilter {
             .any(|include| include.matches(rule, name))
     }
 
-    /// With a topic prefix, the ACL that covers all mirrored topics is named after the prefix
-    /// alone. On the source, its name is `*`.
+    /// Returns the resource name that a topic ACL has on the source. If mirrored topics get a name
+    /// prefix on the destination, the ACL that covers all of them is named after that prefix alone.
+    /// On the source, its name is `*`.
     fn name_at_source<'n>(&self, copy: &'n str) -> &'n str {
         match self.mirrored.prefix.at_source(copy) {
             "" => "*",
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn read_only_acls_never_match() {
+    fn acls_that_make_a_mirrored_topic_read_only_are_never_selected() {
         let mut filter = filter(&["*"]);
         let mut topics = TopicFilter::default();
         topics.include.push("orders").unwrap();
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn one_matching_include_selects_a_rule() {
+    fn an_acl_is_selected_if_any_include_pattern_matches_it() {
         for (includes, meant) in [
             (&[][..], false),
             (&["*"], true),

@@ -77,7 +77,8 @@ impl Config {
             first_active: _,
         } = self;
 
-        // `changes_to` counts a new name as a change of the mirrors.
+        // Ignore the destination's name here. `changes_to` counts a new name as a change of the
+        // mirrors.
         let renamed_destination = Destination {
             name: new.destination.name.clone(),
             ..destination.clone()

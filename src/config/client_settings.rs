@@ -104,8 +104,9 @@ impl<'p> Settings<'p> {
         self.left.insert(name.to_owned(), property);
     }
 
-    /// Each client of MirrorMaker 2 takes `ALIAS.CLIENT.key`, else `ALIAS.key`, else `key`.
-    /// truemirror is all three clients at once.
+    /// Selects the security settings of one cluster alias. Each client of MirrorMaker 2 (consumer,
+    /// producer and admin) takes `ALIAS.CLIENT.key`, else `ALIAS.key`, else `key`. truemirror acts
+    /// as all three clients at once, so their values must agree.
     fn select_cluster(&mut self) {
         let properties = self.properties;
         let prefix = self.prefix;
@@ -195,7 +196,7 @@ impl<'p> Settings<'p> {
     /// Takes a required setting. If it is missing, the error uses the first name.
     pub(super) fn require(&mut self, names: &[&str], remedy: &str) -> Option<Setting> {
         let setting = self.take(names);
-        // An earlier error may be the cause.
+        // Do not report the setting as missing after an earlier error, which may be the cause.
         if setting.is_none() && self.faults.is_empty() {
             let name = names.first().copied().unwrap_or_default();
             self.report_missing(name, remedy);

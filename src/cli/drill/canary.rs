@@ -76,8 +76,8 @@ impl Canary {
             }
         }
 
-        // An interrupted drill leaves its ACL behind. A drill that may not read ACLs has created
-        // none.
+        // An interrupted drill leaves behind the ACL that denies writes to the topic. If the drill
+        // has no permission to read ACLs, it has not created one either, so an error is ignored.
         if self.denies_writes && self.is_denied().await == Ok(true) {
             let connection = self.destination.any(Lane::Control).await?;
             let rules = [rule(&self.name)];
@@ -125,7 +125,8 @@ impl Canary {
             name: Arc::clone(&self.name),
             partitions: 1,
             replication_factor: -1,
-            // The writer would mistake a log append time in a response for a duplicate batch.
+            // `LogAppender` would mistake a log append time in a produce response for a sign of a
+            // duplicate batch.
             configs: vec![("message.timestamp.type".into(), "CreateTime".into())],
         };
         let connection = self.source.controller().await?;
@@ -288,7 +289,8 @@ impl Writer {
 
             match self.0.append_now(records.collect()).await {
                 Appended::Yes { .. } => return Ok(end),
-                // The next `settle` reads the end of the log.
+                // The outcome of the append is unknown. The next `settle` reads the log end offset
+                // again.
                 Appended::Doubt => {}
                 Appended::Failed(failure) => return Err(failure.into()),
                 Appended::Impossible(error) => return Err(error.into()),

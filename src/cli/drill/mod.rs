@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_port_stays_in_use_until_the_listener_binds_it() {
+    async fn the_reserved_port_stays_in_use_until_the_listener_binds_it() {
         let (address, _reservation) = reserve_port().unwrap();
         let address = address.to_string().parse().unwrap();
         let refused = TcpSocket::new_v4().unwrap().bind(address).unwrap_err();

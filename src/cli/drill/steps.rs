@@ -53,7 +53,7 @@ pub(super) async fn prepare(canary: &Canary, report: &mut DrillReport) -> Result
     step(report, name, fill_source(canary)).await
 }
 
-/// Mirrors the canary topic, stops it, and uses it at the destination.
+/// Mirrors the canary topic, stops mirroring it, and then produces and consumes at the destination.
 pub(super) async fn fail_over(
     canary: &Canary,
     listener: &Address,
@@ -181,7 +181,9 @@ async fn stop_mirror(connection: &Connection, canary: &Canary, source_end: i64) 
     }
 
     wait_for_state(connection, canary, PartitionState::Stopped, source_end).await?;
-    // The drill runs as a superuser, so its own write would succeed even with the ACL in place.
+    // Wait until the ACL that denies writes is gone. The drill runs as a superuser, so its own
+    // write would succeed even with the ACL in place, and would not prove that the topic is
+    // writable.
     while canary.denies_writes && canary.is_denied().await? {
         sleep(POLL_INTERVAL).await;
     }

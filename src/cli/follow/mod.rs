@@ -121,15 +121,16 @@ async fn poll(mut sites: Sites, mut memory: StateFile, command: &[OsString]) {
             is_moving: outlook == FollowerStatus::Moving,
         });
         if let Some(due) = due.filter(|due| announced.as_ref() != Some(due)) {
-            // A failed command may have done part of its work, so it runs again whatever comes
-            // next.
+            // A failed command may have done part of its work. `announced` is then `None`, so the
+            // command runs again in the next poll, even if the choice returns to the previous
+            // cluster.
             announced = announce(due, command).await;
         }
         sleep(POLL_PAUSE).await;
     }
 }
 
-/// Returns the announcement if the command has succeeded.
+/// Runs the user's command, and returns the announcement if the command has succeeded.
 async fn announce(announcement: Announcement, command: &[OsString]) -> Option<Announcement> {
     let state = announcement.state();
     let cluster = &announcement.choice.cluster;

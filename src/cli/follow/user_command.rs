@@ -23,7 +23,8 @@ pub(super) enum CommandError {
     TimedOut,
 }
 
-/// What one run of the command is told: the chosen cluster, and whether the topics are moving.
+/// What one run of the command is told: the chosen cluster, and whether the topics are in the
+/// middle of moving to the other cluster.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
     pub(super) choice: Choice<String>,

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_burst_of_info_lines_about_topics_is_counted() {
+    fn only_bursts_of_info_lines_about_topics_are_replaced_by_a_count() {
         let bursts = Bursts::default();
         let _guard =
             tracing::subscriber::set_default(tracing_subscriber::registry().with(bursts.clone()));

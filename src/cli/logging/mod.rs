@@ -17,7 +17,8 @@ use truemirror_config::{Log, LogFormat};
 
 use self::targets::{ReleasedTargets, directives_for_modules};
 
-/// `RUST_LOG` takes precedence over `log.level`. Fails if the directives are invalid.
+/// Starts logging. `RUST_LOG` takes precedence over `log.level`. Fails if the directives are
+/// invalid.
 pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
     let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
     let directives = if rust_log.is_empty() {

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_selects_a_module_as_it_selected_the_released_target() {
+    fn a_filter_written_with_stable_log_targets_selects_the_corresponding_modules() {
         let modules = [
             ("truemirror_app", "truemirror::app"),
             ("truemirror_cli::program", "truemirror"),

@@ -173,7 +173,8 @@ impl<'a> TopicCommand<'a> {
         self.send_request(names, dry_run).await
     }
 
-    /// The requests of `start` and `stop` also carry the patterns.
+    /// Sends the request for the topics `names`. The requests of `start` and `stop` also carry the
+    /// topic patterns of the command line.
     async fn send_request(
         &self,
         names: &[Arc<str>],
@@ -339,7 +340,7 @@ impl<'a> TopicCommand<'a> {
         }
     }
 
-    /// `accepted` includes the `acknowledged` topics.
+    /// Returns the counts for the summary line. `accepted` includes the `acknowledged` topics.
     fn summary(&self, accepted: usize, acknowledged: usize) -> String {
         let effect = self.effect();
         let acknowledgement = self.acknowledgement();
@@ -370,7 +371,8 @@ impl<'a> TopicCommand<'a> {
     }
 }
 
-/// Whether `recover` only acknowledged a finding or late writes, and did not retry the topic.
+/// Whether `recover` only dismissed a message about the topic, and did not retry it. The message is
+/// a finding, or a report of writes to a cluster that is no longer active.
 fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
     matches!(
         topic.remark(),

@@ -46,13 +46,15 @@ impl Clusters {
         self.verdict.has_shared_address
     }
 
-    /// Whether the mirror belongs to a pair with named clusters, so that `--to` identifies it.
+    /// Whether the mirror belongs to a pair (two mirrors in opposite directions) with named
+    /// clusters, so that `--to` identifies it.
     pub(super) fn is_named_pair(&self) -> bool {
         self.is_pair() && self.verdict.destination.given_name().is_some()
     }
 
-    /// An unreachable site may have had a failover that this site does not know about, so repeating
-    /// a failover here still has an effect.
+    /// Whether the mirror belongs to a pair whose other cluster is unreachable. That site may have
+    /// had a failover that this site does not know about, so repeating a failover here still has an
+    /// effect.
     pub(super) fn is_other_site_unreachable(&self) -> bool {
         self.is_pair() && self.verdict.source.answers == Some(false)
     }
@@ -135,8 +137,9 @@ impl Clusters {
     }
 
     /// The line with the destination's bootstrap servers. Empty if the process does not report
-    /// them, or if clients keep a shared address. Clients may need a different listener, so the
-    /// line says that this is the address that truemirror uses.
+    /// them, or if clients use one shared address that points to whichever cluster is active.
+    /// Clients may need a different listener, so the line says that this is the address that
+    /// truemirror uses.
     pub(super) fn address(&self) -> String {
         let servers = &self.verdict.destination.bootstrap_servers;
         if servers.is_empty() || self.has_shared_address() {

@@ -165,7 +165,8 @@ impl Reporter {
         report.send(listener).await;
     }
 
-    /// `None` if the process is not responding, since a report would only delay the error.
+    /// Classifies the outcome for the report. Returns `None` if the process is not responding,
+    /// since sending it a report would only delay the error.
     fn result(&self, ending: &Result<u8, OperateError>) -> Option<CommandResult> {
         Some(match ending {
             Ok(_) if self.invocation.has_found_running_switch() => CommandResult::AlreadyRunning,

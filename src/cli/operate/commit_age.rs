@@ -61,7 +61,8 @@ pub(super) fn in_words(verdict: &Verdict) -> String {
         return format!("consumer offsets for some groups are out of sync on {standby}");
     }
 
-    // A synced offset is clamped to the mirrored records, whatever its age.
+    // A synced consumer offset is capped at the end of the records mirrored so far. During the
+    // initial copy it can therefore be behind, however recently it was synced.
     if verdict.has(Code::FirstCopy) && verdict.copies_commits != Some(false) {
         return format!(
             "consumer offsets on {standby} may be behind until the initial sync completes"

@@ -27,7 +27,7 @@ impl Consent {
         }
     }
 
-    /// `act` completes the words "Type yes to".
+    /// Asks for confirmation unless it is waived. `act` completes the words "Type yes to".
     pub(super) fn obtain(self, act: &str) -> Result<(), OperateError> {
         match self {
             Self::Waived => Ok(()),

@@ -58,8 +58,8 @@ pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Select
     }
 }
 
-/// Only the warnings of the forecast. A stopped topic has no forecast, so call this before the
-/// stop.
+/// Returns only the warnings of the forecast. There is no forecast for a topic that is no longer
+/// mirrored, so call this before the switch or failover.
 pub(super) async fn warnings(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
     let lines = match fetch(args, mirror, selection).await {
         Ok(partitions) => resume_risk_lines(&partitions),
@@ -168,7 +168,8 @@ fn resume_risk_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
     lines
 }
 
-/// A warning about the topics that the server stops without raising their epochs, if there are any.
+/// Returns a warning about the topics that the server makes writable without raising their epochs,
+/// if there are any.
 pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let is_unconfirmed = |topic: &&MirrorTopicResult| {
         topic.error_code.is_none() && topic.remark() != Some(TopicRemark::RaisesEpochs)
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_forecast_lists_partitions_whose_consumers_may_skip_or_reprocess() {
+    fn the_epoch_forecast_lists_partitions_whose_consumers_may_skip_or_reprocess_records() {
         let partition = |partition_index, steps, obstacle: Option<&str>, repeated_offsets| {
             EpochForecastPartition {
                 topic_name: "orders".into(),

@@ -94,7 +94,7 @@ pub(super) async fn request_stop_verdict(
     let response = request_report(args, &request, timeout.min(args.timeout)).await;
     match response {
         Ok(report) => StopVerdict::of(report, mirror, |topic| selection.contains(topic)),
-        // The stop request will report these errors itself.
+        // The failover request that follows will hit the same errors and report them.
         Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
             uncertainty: Some(error.first_line()),
             ..StopVerdict::default()
@@ -120,7 +120,8 @@ pub(super) async fn request_stop_verdict(
 }
 
 pub(super) fn warnings(findings: &[Finding]) -> String {
-    // Do not advise a deletion here: after the move, it would hit the cluster that the applications
+    // Do not advise deleting anything here. By the time the operator follows the advice, the switch
+    // or failover has completed, and the deletion would hit the cluster that the applications now
     // use.
     let mut findings = findings.to_vec();
     for finding in findings.iter_mut().filter(|one| one.advises_deletion) {
@@ -130,7 +131,8 @@ pub(super) fn warnings(findings: &[Finding]) -> String {
     labelled("WARNING: ", &findings)
 }
 
-/// Notes keep their NOTE label from `status`, so that an ordinary switch prints no warning.
+/// Formats findings as warnings, except for those with the severity `Note`. These keep their NOTE
+/// label from `status`, so that an ordinary switch prints no warning.
 pub(super) fn warnings_and_notes(findings: Vec<Finding>) -> String {
     let is_note = |finding: &Finding| finding.severity == Severity::Note;
     let (notes, others): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_note);

@@ -22,7 +22,8 @@ use super::target::Target;
 const NAMED_TOPICS: usize = 20;
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
-/// True if the topics are finished, or if a dry run finds no blocker.
+/// Runs the command. Returns true if mirroring of the topics has ended permanently, or if a dry run
+/// finds no blocker.
 pub(crate) async fn finish(target: &Target, flags: &FinishFlags) -> Result<bool, OperateError> {
     let selection = Selection::of(&flags.topics);
     let preview = FinishMirrorRequest {
@@ -81,7 +82,7 @@ pub(crate) async fn finish(target: &Target, flags: &FinishFlags) -> Result<bool,
     follow(target, &preview).await
 }
 
-/// Waits until each site has completed the finish.
+/// Waits until each site has completed the `finish` command.
 async fn follow(target: &Target, preview: &FinishMirrorRequest) -> Result<bool, OperateError> {
     let began_at = Instant::now();
     loop {

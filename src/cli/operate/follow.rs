@@ -115,7 +115,8 @@ impl SwitchReader {
         })
     }
 
-    /// An error drops the connection. A response adds the addresses of the other processes.
+    /// Reads the state record of the switch. An error drops the connection. From a response, this
+    /// learns the addresses of the other processes, which are tried if this one fails.
     async fn read(&mut self) -> Result<Option<SwitchValue>, OperateError> {
         let server = match (self.server.take(), self.addresses.first()) {
             (Some(server), _) => server,
@@ -280,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_final_message_promises_a_write_fence_only_if_the_pair_sets_one() {
+    fn the_final_message_says_that_writes_will_be_blocked_only_if_that_is_configured() {
         for (fences_source, words) in [
             (
                 Some(true),
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aborted_switch_says_mirroring_continues_unless_paused_or_stopped() {
+    fn an_aborted_switch_says_mirroring_continues_unless_topics_are_paused_or_stopped() {
         for (state, words) in [
             (
                 "is paused; resume it first",

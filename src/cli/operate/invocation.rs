@@ -11,8 +11,11 @@ use truemirror_wire::mirror_rpc::{ChangeResults, MirrorRequest};
 pub struct Invocation {
     /// The name of the command, as it was typed.
     pub(super) name: String,
+    /// Whether the command has sent a change request that was not a dry run.
     has_sent_change: AtomicBool,
+    /// Whether a switch was already running when the command asked for one.
     has_found_running_switch: AtomicBool,
+    /// Why the command did not proceed.
     refusal: OnceLock<String>,
 }
 

@@ -43,18 +43,20 @@ struct PartitionJson<'g> {
     last_verified_seconds: Option<f64>,
     desired_state: Option<&'static str>,
     source_reachable: bool,
-    /// The configs that are overridden while mirroring, with the values that `stop` restores. Null
-    /// means the broker's default.
+    /// The configs that are overridden while mirroring, with the values that a switch or failover
+    /// restores. Null means the broker's default.
     held_configs: BTreeMap<&'g str, Option<&'g str>>,
-    /// An ACL denies Write to all users except superusers, until `stop`.
+    /// Whether an ACL denies Write to all users except superusers. It does so until a switch or
+    /// failover.
     write_denied: bool,
-    /// A description of the write fence that a switch has set on the source, with the command that
-    /// removes it.
+    /// A description of the write fence (ACLs that deny writes) that a switch has set on the
+    /// source, with the command that removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     write_fence: Option<&'g str>,
-    /// The topic with the records that only the destination had.
+    /// The topic to which the records that only the destination had were saved, before they were
+    /// removed there.
     rescue_topic: Option<&'g str>,
-    /// Null unless producers wrote to the source after the stop.
+    /// Null unless producers wrote to the source after mirroring was stopped.
     writes_after_stop: Option<LateWritesJson<'g>>,
     jobs: Vec<JobJson<'g>>,
 }

@@ -1,6 +1,6 @@
 //! Builds a complete description of the mirrors from all truemirror processes at a site. The
-//! processes share the partitions, and each knows the offsets only of those that it owns. So this
-//! file queries every process and merges the responses. It prints nothing.
+//! processes share the partitions, and each knows the offsets only of those that it replicates. So
+//! this file queries every process and merges the responses. It prints nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub(super) struct Unresponsive {
 /// Time limit for the other processes: a hanging process must not delay the output.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Requests the description of `mirror` (or all mirrors) from the server, and then from every other
-/// process that the server lists.
+/// Requests the description of `mirror` (or all mirrors) from the process at `--server`, and then
+/// from every other process that it lists.
 ///
 /// # Errors
 /// Fails if the server does not respond, or rejects the request.
@@ -86,8 +86,8 @@ pub(super) async fn gather(
     })
 }
 
-/// If some process reaches a source, the source counts as reachable, and the error of each other
-/// process names that process and its host.
+/// Adjusts the responses for a source that only some processes can reach. That source counts as
+/// reachable, and the error of each process that cannot reach it names that process and its host.
 fn name_hosts(
     mut responses: Vec<(Option<&MirrorMember>, Vec<DescribedMirror>)>,
 ) -> Vec<Vec<DescribedMirror>> {
@@ -143,8 +143,8 @@ pub(super) fn address_of(member: &MirrorMember) -> Address {
     }
 }
 
-/// The listeners of the processes that run the mirror of `verdict`, with the credentials of
-/// `known`.
+/// Returns the listeners of the processes that run a mirror, as its readiness report `verdict`
+/// names them. The credentials are taken from `known`.
 pub(super) fn listeners_of(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerArgs> {
     let processes = verdict.processes.iter().flatten();
     processes
@@ -238,7 +238,8 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     known.error_message = known.error_message.take().or(other.error_message);
     known.write_fence = known.write_fence.take().or(other.write_fence);
 
-    // While the coordinator moves, two processes may report the same job.
+    // While a mirror's background jobs move to another process, both processes may report the same
+    // job.
     for job in other.jobs {
         match known.jobs.iter_mut().find(|known| known.name == job.name) {
             Some(known) if known.last_success_ms < job.last_success_ms => *known = job,
@@ -258,8 +259,8 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     }
 }
 
-/// True if `candidate` is more complete than `known`: with offsets (from the owner), or with a
-/// later state.
+/// True if `candidate` is more complete than `known`: it has offsets, which only the process that
+/// replicates the partition reports, or it has a later state.
 fn is_more_complete(
     candidate: &DescribedMirrorPartition,
     known: &DescribedMirrorPartition,

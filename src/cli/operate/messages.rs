@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_servers_message_replaces_the_default() {
+    fn the_servers_error_message_replaces_the_default_explanation() {
         for (code, message, wanted) in [
             (
                 140,

@@ -42,7 +42,8 @@ impl SignSearch {
     pub(super) fn positions(&self, topics: &[Arc<str>]) -> Positions {
         let mut signs = self.found.get().cloned().unwrap_or_default();
 
-        // A failed-over topic is the better sign, because a group may consume other topics.
+        // A sign from a failed-over topic replaces one from a group name, because that group may
+        // consume only other topics.
         for topic in topics {
             if let Some(position) = OutsidePosition::of_topic(topic) {
                 signs.insert(position, format!("topic {topic}"));
@@ -100,7 +101,8 @@ impl SeenPosition {
 }
 
 impl Positions {
-    /// `copy_ends` has one phrase for each partition whose end offset is known.
+    /// Formats the warnings. `copy_ends` has one phrase for each partition whose end offset is
+    /// known.
     pub(super) fn text(&self, copy_ends: &[String]) -> String {
         let mut lines = Vec::new();
         for seen in &self.seen {

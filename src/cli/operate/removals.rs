@@ -24,7 +24,8 @@ const TOPICS_PER_REQUEST: usize = 50;
 /// The time limit for the comparison of one request. A listener times out a request after 30 s.
 const LONGEST_COMPARISON: Duration = Duration::from_secs(25);
 
-/// A process that runs the mirror, where the mirror's policy may remove records.
+/// A connection to a process that runs the mirror and can preview its repairs. It exists only if
+/// the mirror's policy may remove records.
 pub(super) struct Previewer {
     listener: ServerArgs,
     server: Server,
@@ -45,8 +46,8 @@ async fn send_query(
 }
 
 impl Previewer {
-    /// Finds such a process; `None` if the mirror never removes records. `starts` is true if the
-    /// command restarts mirroring of paused or stopped topics.
+    /// Finds a process that can preview the repairs; `None` if the mirror never removes records.
+    /// `starts` is true if the command restarts mirroring of paused or stopped topics.
     pub(super) async fn find(
         args: &ServerArgs,
         mirror: &str,
@@ -265,7 +266,8 @@ fn known_removal_lines(
         format!("{name}: truemirror {will} {effect}"),
         format!("  {}", topic.reason),
     ];
-    // The reason cannot contain the cluster names, because older versions parse its text.
+    // `reason` speaks of "the source" and "the destination". It cannot contain the cluster names,
+    // because older versions parse its text, so they get a line of their own.
     if names != UNNAMED_CLUSTERS {
         lines.push(format!(
             "  (the source is {} and the destination is {cluster})",

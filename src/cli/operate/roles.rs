@@ -111,8 +111,9 @@ pub(super) fn direction(verdict: &Verdict) -> String {
     rows.join("\n")
 }
 
-/// Whether the direction of a pair is unknown: the states that could be read show no active topic
-/// on the source, and an unreachable cluster may know more.
+/// Whether it is unknown which cluster of a pair (two mirrors in opposite directions) is active.
+/// That is so if the state topics that could be read show no active topic on the source, and an
+/// unreachable cluster may know more.
 fn has_unknown_roles(verdict: &Verdict) -> bool {
     verdict.pair.is_some() && verdict.source.active_topics == 0 && verdict.has(Code::ClusterSilent)
 }
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lag_of_an_older_version_is_shown_as_its_loss() {
+    fn the_lag_reported_by_an_older_version_is_shown_as_the_failover_loss() {
         let undecided = Finding::new(Severity::Blocker, Code::Undecided, "", "");
         for (lag, findings, words) in [
             (
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn status_rows_describe_each_situation_of_a_pair() {
+    fn status_rows_describe_healthy_unreachable_and_blocked_clusters() {
         let cases: [(fn(&mut Verdict), _); 9] = [
             (
                 |_| {},

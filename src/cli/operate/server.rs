@@ -1,6 +1,7 @@
 //! The connection from an operator's command to the listener of a running truemirror process, and
-//! the errors of these commands. It retries while the mirror's coordinator is unavailable, and
-//! turns connection failures into advice. It is generic over the requests that it sends.
+//! the errors of these commands. It retries while the mirror's coordinator (the truemirror process
+//! that writes the mirror's state) is unavailable, and turns connection failures into advice. It is
+//! generic over the requests that it sends.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ pub struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// An empty value counts as none.
+    /// Returns the value of `--site`. An empty value counts as none.
     pub(super) fn site(&self) -> Option<&str> {
         self.site.as_deref().filter(|site| !site.is_empty())
     }
@@ -178,7 +179,7 @@ pub enum OperateError {
     #[doc(hidden)]
     #[error("{0}")]
     Choice(String),
-    /// The command must run on another host, or for the other mirror of a pair.
+    /// The command must run on another host, or for the mirror in the opposite direction.
     #[doc(hidden)]
     #[error("{0}")]
     Elsewhere(String),

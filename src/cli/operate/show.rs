@@ -139,9 +139,9 @@ impl Description<'_> {
             .map_or(UNNAMED_CLUSTERS, Verdict::cluster_words)
     }
 
-    /// Whether to hide a STOPPED partition because the opposite mirror of its pair now mirrors the
-    /// topic. Nothing is hidden if the command names a mirror. `is_copied` says that another row
-    /// shows the topic being mirrored.
+    /// Whether to hide a STOPPED partition because the mirror in the opposite direction now mirrors
+    /// the topic. Nothing is hidden if the command names a mirror. `is_copied` says that another
+    /// row shows the topic being mirrored.
     fn is_idle(&self, row: &Row<'_>, is_copied: bool) -> bool {
         let is_stopped = row
             .topic
@@ -156,8 +156,8 @@ impl Description<'_> {
             && self.verdict(row.mirror).is_some_and(stands_by)
     }
 
-    /// The topic that holds the records saved by a repair. `None` if there is none, or if it is
-    /// known to be deleted.
+    /// Returns the rescue topic, to which records that existed only on the destination were saved
+    /// before they were removed. `None` if there is none, or if it is known to be deleted.
     fn rescue_topic<'r>(&self, row: &Row<'r>) -> Option<&'r str> {
         let name = row.topic.rescue_topic.as_deref()?;
         let verdict = self.verdict(row.mirror).into_iter();
@@ -166,7 +166,7 @@ impl Description<'_> {
     }
 
     /// Notes for each topic that has overridden configs, an ACL that denies Write, writes to the
-    /// source after its stop, or a rescue topic.
+    /// source after mirroring was stopped, or a rescue topic.
     fn topic_notes(&self) -> String {
         let mut out = String::new();
         let mut previous_topic = None;
@@ -216,8 +216,9 @@ impl Description<'_> {
         out
     }
 
-    /// Appends each mirror's errors, switch, write fence and pair summary, and then the processes
-    /// that did not respond.
+    /// Appends each mirror's errors, its running switch, its write fence (ACLs that deny writes on
+    /// the source) and the summary of both mirroring directions. Then appends the processes that
+    /// did not respond.
     fn append_mirror_notes(&self, out: &mut String) {
         for mirror in &self.gathered.mirrors {
             let name = &mirror.mirror_name;
@@ -242,7 +243,7 @@ impl Description<'_> {
             if let Some(fence) = &mirror.write_fence {
                 out.push_str(&format!("mirror {name}: {fence}\n"));
             }
-            // Both sites of a pair give the same facts.
+            // The mirrors of both directions report the same summary, so print only the local one.
             if let Some(summary) = &mirror.pair_summary
                 && self.verdict(mirror).is_none_or(|verdict| verdict.is_local)
             {
@@ -278,7 +279,8 @@ fn partition_table(rows: &[Row<'_>]) -> String {
 
     for row in rows {
         let partition = row.partition;
-        // A stopped topic is independent of the source.
+        // Once mirroring is stopped, a topic is independent of the source, so a missing figure is
+        // not "unknown".
         let placeholder = match state_of(partition) {
             PartitionState::Stopped => "-",
             _ => "unknown",
@@ -322,8 +324,8 @@ fn verified(partition: &DescribedMirrorPartition) -> String {
     format!("{share} checked, identical ({} ago)", coarse_age.join(" "))
 }
 
-/// The configs that are overridden while the topic is mirrored, with the values that a stop
-/// restores.
+/// The configs that are overridden while the topic is mirrored, with the values that a switch or
+/// failover restores.
 pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
     let configs = topic.held_configs.iter().map(|config| {
         let name = &config.name;
@@ -335,8 +337,8 @@ pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
     configs.collect::<Vec<_>>().join(", ")
 }
 
-/// The failure reason of a partition, if a repair will resolve it. Such a partition needs no
-/// `recover`.
+/// Returns the failure reason of a partition if a repair will resolve it, that is, if the diverged
+/// topic will be truncated or recreated. Such a partition needs no `recover`.
 fn repair_of(row: &Row<'_>) -> Option<Reason> {
     let reason = reason_text::decode(row.partition.error_message.as_deref()?);
     reason.code()?.rules().ends_by_repair.then_some(reason)

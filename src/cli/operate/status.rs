@@ -45,7 +45,7 @@ struct Status {
     mirrors: Vec<Verdict>,
 }
 
-/// Returns the exit code.
+/// Prints the status, and returns the exit code.
 pub(crate) async fn status(args: &StatusArgs) -> Result<u8, OperateError> {
     let route = Route::new(&args.server, &args.route)?;
     if args.watch {
@@ -93,7 +93,7 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
     Ok(Status::new(verdicts, process_error))
 }
 
-/// True for this mirror and for its reverse mirror.
+/// True if `verdict` is about `mirror` or about the mirror in the opposite direction.
 fn is_in_pair_of(verdict: &Verdict, mirror: &str) -> bool {
     verdict.mirror == mirror || verdict.pair.as_deref() == Some(mirror)
 }
@@ -121,7 +121,8 @@ async fn verdicts_of_process(
     let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
     join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
 
-    // Only the owner of a partition measures its speed, so this finding needs all processes.
+    // Only the process that replicates a partition measures its speed, so the finding about a
+    // growing lag needs the descriptions from all processes.
     if let Ok(Ok(gathered)) = gathered {
         for mirror in &gathered.mirrors {
             let is_same = |verdict: &&mut Verdict| *verdict.mirror == *mirror.mirror_name;
@@ -237,8 +238,8 @@ impl Status {
     }
 }
 
-/// Whether this is a finding about an incomplete initial sync whose topics all have a finding of
-/// their own about a failure or repair.
+/// Whether `finding` reports an incomplete initial sync that other findings already explain,
+/// because each of its topics has a finding about a failed partition. Such a finding is not shown.
 fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
     let is_failed = |topic: &String| {
         let mut findings = verdict.findings.iter();
@@ -247,7 +248,8 @@ fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
     finding.is(Code::FirstCopy) && finding.topics.iter().all(is_failed)
 }
 
-/// Findings with the same remedy share a paragraph, which gives the remedy once.
+/// Formats the findings as paragraphs. Findings with the same remedy share a paragraph, which gives
+/// the remedy once.
 fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
     let mut paragraphs = Vec::new();
     for (first, others) in grouped(findings, |finding| &finding.remedy) {
@@ -258,7 +260,8 @@ fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String
     paragraphs
 }
 
-/// The code follows the first line, because later lines may end with a command to copy.
+/// Formats one finding. Its code goes at the end of the first line, because later lines may end
+/// with a command to copy.
 fn finding_row(finding: &Finding) -> String {
     let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
     let text = format!("{fact} [{}]\n{details}", finding.code);

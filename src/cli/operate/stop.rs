@@ -1,7 +1,8 @@
 //! `truemirror failover`, also called `stop`: stops mirroring topics so that they become writable
 //! on the destination. It shows a preview of the loss, asks for confirmation, sends the request,
 //! and optionally waits for the result. The running truemirror process, the server, decides whether
-//! the stop is allowed.
+//! the stop is allowed, and provides the *verdict*, a readiness report that lists what the failover
+//! may lose.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,8 +52,8 @@ struct Stopping {
 }
 
 impl Stopping {
-    /// Warns if the source was unreachable. Used when there is no recorded result, which would say
-    /// so itself.
+    /// Warns if the source was unreachable. Only used when the server has stored no result of the
+    /// failover, because printing such a result includes the same warning.
     fn warn_if_source_unreachable(&self, names: BySide<&str>) -> Result<(), OperateError> {
         if self.was_source_unreachable {
             eprint(&dead_source_warning(names))?;
@@ -84,8 +85,9 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError
         ..TopicCommand::new(Change::Stop, target, &flags.change)
     };
 
-    // Clients are waiting, so the search for applications with positions outside Kafka runs
-    // concurrently and is dropped when the stop ends.
+    // Some applications store their position outside Kafka, as in a Flink checkpoint, and need a
+    // warning. Clients are waiting, so the search for them runs concurrently and is dropped when
+    // the failover ends.
     let search = SignSearch::default();
     tokio::select! {
         biased;
@@ -199,7 +201,8 @@ impl TopicCommand<'_> {
         } = approved;
         let mut outcome = self.send_stop(&resolved).await?;
 
-        // The server may have found a topic that the preview did not see.
+        // The preview may have found nothing to do while the server found a topic that the preview
+        // did not see. In that case the command was needed after all.
         let is_known = |name| verdict.is_settled || self.selection.name_set.contains(name);
         let is_needless = is_needless
             && outcome.accepted_count(self.mirror)? == outcome.topics.len()
@@ -238,8 +241,8 @@ impl TopicCommand<'_> {
         })
     }
 
-    /// Sends the patterns along with the names, because only the server finds the source's newest
-    /// topics. Fails if no topic matches.
+    /// Sends the stop request, with the patterns along with the names, because only the server
+    /// finds the source's newest topics. Fails if no topic matches.
     async fn send_stop(&self, resolved: &Resolved) -> Result<ChangeResponse, OperateError> {
         let mut outcome = self.send(&resolved.topics).await?;
         outcome
@@ -251,8 +254,8 @@ impl TopicCommand<'_> {
         Ok(outcome)
     }
 
-    /// Prints the outcome, and returns true if no topic was rejected. For a pair, the output says
-    /// "failing over" instead of "stopping".
+    /// Prints the outcome, and returns true if no topic was rejected. For a pair (two mirrors in
+    /// opposite directions), the output says "failing over" instead of "stopping".
     fn print_stop(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         if outcome.is_empty() {
             return Ok(true);
@@ -378,7 +381,8 @@ impl TopicCommand<'_> {
             stopping.warn_if_source_unreachable(names)?;
         }
 
-        // A repeated command prints the advice again, because the first one may have been killed.
+        // If the failover has a stored result, a repeated command prints the advice again, because
+        // the first command may have been killed before it could.
         let has_failed_over = !stopping.is_needless || results.source().is_some();
         let positions = search.positions(topics);
         if has_failed_over && is_writable {

@@ -32,7 +32,7 @@ pub(super) struct Approved {
     pub(super) resolved: Resolved,
     pub(super) described: Option<DescribedMirror>,
     /// The destination is already active for all of them. The request is still sent, because a pair
-    /// of mirrors records every failover.
+    /// (two mirrors in opposite directions) stores every failover command in its state.
     pub(super) is_needless: bool,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Preview<'p> {
     command: &'p TopicCommand<'p>,
     flags: &'p StopFlags,
     verdict: &'p StopVerdict,
-    /// The error says why the loss is unknown.
+    /// The loss forecast, or why the loss is unknown.
     forecast: Result<Forecast, String>,
 }
 
@@ -103,8 +103,8 @@ impl<'p> Preview<'p> {
         self.check_limits()
     }
 
-    /// The topics that move or, if there are none, those that an earlier command has not made
-    /// writable yet.
+    /// Returns the topics that this command moves to the destination. If there are none, returns
+    /// those that an earlier command has not made writable yet.
     fn awaited_topics(
         &self,
         accepted: &[Arc<str>],
@@ -145,7 +145,8 @@ impl<'p> Preview<'p> {
 
         let mut topics = self.awaited_topics(&resolved.topics, described.as_ref());
         if topics.is_empty() && consent != Consent::Waived && !self.verdict.is_settled {
-            // Only the server knows the topics that the mirror has never recorded.
+            // The source may have topics that are not in the mirror's state yet. Only the server
+            // can find those, so ask it with a dry run.
             let outcome = command.send_dry_run(&resolved.topics).await?;
             outcome.accepted_count(command.mirror)?;
             let mut found: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
@@ -203,8 +204,9 @@ impl<'p> Preview<'p> {
         }
         topics.extend(self.losses().iter().flat_map(Losses::topics).cloned());
 
-        // Right after a switch in the opposite direction, this mirror still lists the topics as
-        // stopped.
+        // Right after a switch in the opposite direction, this mirror's state still shows the
+        // topics as no longer mirrored, although they are active on its source again. So take the
+        // topics from the readiness report.
         if topics.is_empty() && self.command.clusters.is_pair() {
             topics.extend(self.verdict.topics.iter().map(|name| name.as_str().into()));
         }
@@ -270,7 +272,7 @@ impl<'p> Preview<'p> {
         self.command.output.say(&text.unwrap_or_default())
     }
 
-    /// An unknown loss exceeds every limit.
+    /// Fails if the loss exceeds `--max-loss` or `--max-lag`. An unknown loss exceeds every limit.
     fn check_limits(&self) -> Result<(), OperateError> {
         let limits = &self.flags.limits;
         if !limits.has_limit() {

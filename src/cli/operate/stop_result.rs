@@ -1,6 +1,7 @@
-//! Reports what a completed failover left behind on the source cluster. The process that
-//! coordinates the mirror counts the missing records of each partition and stores this as the
-//! topic's *stop result*. This file requests these results and formats them as text or JSON.
+//! Reports what a completed failover left behind on the source cluster. A failover *stops* the
+//! mirroring of topics. The process that coordinates the mirror then counts the missing records of
+//! each partition and stores this as the topic's *stop result*. This file requests these results
+//! and formats them as text or JSON.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use super::clusters::Clusters;
 use super::outside_positions::Positions;
 use super::server::{OperateError, Server, ServerArgs};
 
-/// The coordinator records a result within seconds of the stop.
+/// How long to wait for the results. They are normally stored within seconds of the stop.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -80,7 +81,7 @@ struct PartitionJson<'r> {
 }
 
 impl Results {
-    /// Requests the results, and retries until every stop of these topics has one.
+    /// Requests the results, and retries until each of these topics that expects a result has one.
     pub(super) async fn request(server: &ServerArgs, mirror: &str, topics: &[Arc<str>]) -> Self {
         let topics = topics.iter().cloned().collect();
         let listener = ServerArgs {
@@ -139,9 +140,10 @@ impl Results {
         Ok(Some(results))
     }
 
-    /// For a pair whose other site is unreachable. That site may have become active since an
-    /// earlier failover, so only the results for the topics that this command has `ended` bound the
-    /// loss.
+    /// Called if the mirror has a reverse mirror and the other site is unreachable. That site may
+    /// have become active since an earlier failover, and taken more writes. So the results put an
+    /// upper bound on the loss only if all of them are for topics in `ended`, whose mirroring this
+    /// command has stopped.
     pub(super) fn mark_earlier_results_outdated(&mut self, ended: &[Arc<str>]) {
         let ended: BTreeSet<_> = ended.iter().collect();
         self.may_be_outdated = self.topics.keys().any(|topic| !ended.contains(topic));
@@ -172,8 +174,8 @@ impl Results {
         losses.chain(unreported).sum()
     }
 
-    /// Records an error if one of these topics, which were mirrored until this command, has no
-    /// result. A process of an older version must have stopped it.
+    /// Sets an error if one of these topics, which were mirrored until this command, has no result.
+    /// That means that a process of an older version has stopped it.
     pub(super) fn expect(&mut self, ended_copies: &[Arc<str>]) {
         let mut names = ended_copies.iter();
         if let Some(name) = names.find(|name| !self.topics.contains_key(*name)) {
@@ -261,8 +263,9 @@ impl Results {
         text
     }
 
-    /// A phrase with the end offset of each partition. The internal topics of applications are
-    /// omitted, because no remedy needs their offsets.
+    /// Returns a phrase with the end offset of each partition, for the advice on rewinding
+    /// applications. The internal topics of applications are omitted, because that advice does not
+    /// need their offsets.
     pub(super) fn copy_ends(&self) -> Vec<String> {
         let mut ends = Vec::new();
         for partition in self.partitions() {
@@ -349,7 +352,8 @@ pub(super) fn dead_source_warning(names: BySide<&str>) -> String {
     )
 }
 
-/// False if all that is known is that the source was unreachable, which the summary says once.
+/// Whether the partition deserves a line of its own. False if all that is known is that the source
+/// was unreachable, which the summary says once.
 fn has_own_facts(stopped: &StoppedPartition) -> bool {
     stopped.ending != Ending::SourceUnresponsive
         || stopped.least_records > 0
@@ -471,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_result_does_not_bound_the_loss_if_the_other_site_is_unreachable() {
+    fn an_earlier_failovers_result_does_not_bound_the_loss_if_the_other_site_is_unreachable() {
         for (ended, most_records) in [(vec!["orders".into()], Some(40)), (Vec::new(), None)] {
             let mut results = results(SourceAtEnd::Listed, vec![lacking(40, Ending::GivenUp)]);
             results.mark_earlier_results_outdated(&ended);
@@ -480,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_result_is_an_unknown_loss_and_a_warning() {
+    fn a_topic_without_a_failover_result_makes_the_loss_unknown_and_gives_a_warning() {
         let complete = results(SourceAtEnd::Listed, vec![lacking(0, Ending::CaughtUp)]);
         assert_eq!(
             (complete.loss(), complete.warnings(NAMES)),

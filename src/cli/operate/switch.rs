@@ -70,8 +70,8 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 
         command.consent.ensure_possible()?;
 
-        // The verdict ignores all blockers while a switch is running, so this request must not
-        // start a new one.
+        // While a switch is running, the verdict ignores all blockers. If that switch has just
+        // ended, a real request would start a new one without those checks, so send only a dry run.
         let result = command.send(Request::DryRun).await?;
         if is_running(&result) {
             eprint(&findings::warnings(&verdict.findings))?;
@@ -92,14 +92,16 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
     }
 }
 
-/// An ID of 0 means that the request was only a check, or found nothing to switch.
+/// Whether the result refers to a running switch. An ID of 0 means that the request was only a
+/// check, or found nothing to switch.
 const fn is_running(result: &SwitchResult) -> bool {
     result.id != 0
 }
 
-/// Starts the switch on a process of an older version, where this command does the only readiness
-/// check. The topics are given only in the `switch` field, so a process that does not support
-/// switches stops nothing.
+/// Starts the switch on a process of an older version, by means of a request to stop mirroring.
+/// Such a process does not check readiness again, so this command's check is the only one. The
+/// topics are given only in the `switch` field. A process that does not support switches ignores
+/// that field, and so makes no topic writable.
 async fn send_as_stop(
     server: &Server,
     what: &str,
@@ -263,7 +265,8 @@ impl SwitchCommand<'_> {
         Ok(false)
     }
 
-    /// Completes a command for which the server found only topics that are already stopped.
+    /// Completes a command for which the server found only topics that are no longer mirrored, so
+    /// that nothing is left to switch.
     async fn end_without_topics(
         &self,
         mut result: SwitchResult,
@@ -274,7 +277,8 @@ impl SwitchCommand<'_> {
             return Ok(false);
         }
 
-        // The dry run found nothing to confirm, but a pair must still record the command.
+        // The dry run found nothing to confirm. The real request is still sent, because a pair (two
+        // mirrors in opposite directions) must store every switch command in its state.
         if self.needs_consent() {
             result = self.send(Request::Switch).await?;
             if is_running(&result) {
@@ -353,8 +357,8 @@ impl SwitchCommand<'_> {
         self.has_moved_all(verdict, &finished.topics)
     }
 
-    /// Exit code 0 promises that every topic in the verdict has moved. Prints the topics that are
-    /// `due` but not in `moved`, and returns false if there are any.
+    /// Checks that all topics that the switch had to move (`verdict.due`) are in `moved`, as exit
+    /// code 0 promises. Otherwise prints the missing ones and returns false.
     fn has_moved_all(
         &self,
         verdict: &SwitchVerdict,

@@ -1,7 +1,7 @@
 //! Works out which mirror a command applies to, from `--mirror`, `--to` or the current direction of
-//! a pair, and finds a running process for that mirror at either site. It decides by the *verdicts*
-//! of the processes, the readiness reports that also name each mirror's clusters. It changes
-//! nothing.
+//! a pair (two mirrors in opposite directions), and finds a running process for that mirror at
+//! either site. It decides by the *verdicts* of the processes, the readiness reports that also name
+//! each mirror's clusters. It changes nothing.
 
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Report, Verdict};
@@ -37,12 +37,12 @@ impl Target {
 pub(crate) enum Choice<'a> {
     /// The mirror that is currently replicating.
     Active,
-    /// The mirror of the nearest process, for a command that acts on both.
+    /// The mirror that the nearest process runs, for a command that acts on both mirrors.
     Nearest,
     /// Only by name.
     Named,
-    /// By name or by the cluster in `--to`, never by the current direction: repeating a command
-    /// must not move the clients back.
+    /// For a switch or failover: by name or by the cluster in `--to`. Never by the current
+    /// direction, because repeating the command would then move the clients back.
     Move {
         /// The name of the command, for advice.
         verb: &'static str,
@@ -63,8 +63,8 @@ impl<'a> Choice<'a> {
     }
 }
 
-/// Fails if the command line matches several mirrors or none, or if no process of the mirror
-/// responds.
+/// Finds the mirror and the process for a command. Fails if the command line matches several
+/// mirrors or none, or if no process of the mirror responds.
 pub(crate) async fn find_target(
     args: &MirrorArgs,
     route_args: &RouteArgs,
@@ -88,7 +88,8 @@ pub(crate) async fn find_target(
                     survey::verdicts::of_file(config, Depth::Contact, SEARCH_TIMEOUT / 2);
                 (None, verdicts.await)
             }
-            // The command itself reports the listener that does not respond.
+            // No process responds. The command will report that error when it sends its own
+            // request.
             (_, Some(name)) => return Ok(Target::new(args.server.clone(), name)),
             (_, None) => return Err(error),
         },
@@ -300,7 +301,8 @@ async fn find_process(
     Err(OperateError::Elsewhere(text))
 }
 
-/// The listener of `responder`, or that of a peer if only the peer can serve the mirror well.
+/// Returns the listener of `responder` if that process coordinates the mirror, or runs it and has
+/// no problems of its own. Otherwise prefers another process at its site that does.
 async fn healthy_listener(responder: Responder, mirror: &str) -> ServerArgs {
     let is_healthy = |report: &Report| {
         let is_coordinator = report.coordinates.iter().any(|name| name == mirror);

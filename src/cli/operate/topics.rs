@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn unaffected_topics_are_left_out_unless_they_are_named() {
+    fn topics_that_a_command_would_not_change_are_left_out_unless_they_are_named() {
         let topic = |name: &str, desired_state| DescribedMirrorTopic {
             topic_name: name.into(),
             desired_state,

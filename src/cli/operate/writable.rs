@@ -101,7 +101,7 @@ impl Delay {
     }
 }
 
-/// True if an earlier command has stopped the topic, and it is not writable yet.
+/// True if an earlier command has stopped mirroring the topic, and it is not writable yet.
 pub(super) fn is_becoming_writable(topic: &DescribedMirrorTopic) -> bool {
     topic.desired_state == PartitionState::Stopped.number()
         && (topic.partitions.iter().any(is_unstopped) || is_held(topic))
@@ -111,6 +111,7 @@ fn is_unstopped(partition: &DescribedMirrorPartition) -> bool {
     state_of(partition) != PartitionState::Stopped
 }
 
+/// True while the topic still has the config overrides or the read-only ACL of a mirrored topic.
 const fn is_held(topic: &DescribedMirrorTopic) -> bool {
     !topic.held_configs.is_empty() || topic.write_denied
 }
@@ -128,7 +129,8 @@ pub(super) struct WritableWait<'w> {
 }
 
 impl WritableWait<'_> {
-    /// True if the topics become writable in time. A process may restart meanwhile.
+    /// Waits, and returns true if the topics become writable in time. Errors do not end the wait,
+    /// because a process may restart meanwhile.
     pub(super) async fn run(&self) -> Result<bool, OperateError> {
         let started_at = Instant::now();
         let mut has_explained = false;

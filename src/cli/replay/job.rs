@@ -1,6 +1,6 @@
 //! One job of `truemirror replay`: sends the records of one rescue topic to the active cluster, and
-//! shows the progress. A *rescue topic* holds records that were saved from a standby before a
-//! repair removed them. The parent module selects the rescue topics.
+//! shows the progress. A *rescue topic* holds records that existed only on a diverged standby, and
+//! were saved before they were removed there. The parent module selects the rescue topics.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -88,9 +88,10 @@ impl Job<'_> {
         self.show(&progress, prepared.send(outcome, &progress))
             .await?;
 
-        // Print concurrently written keys now. The final report comes only after all jobs, so a
-        // kill could prevent it, and no later run finds these keys once the rescue topic is
-        // complete.
+        // Print the keys that applications wrote while the replay was sending older values for
+        // them. This cannot wait for the final report, which comes only after all jobs: the command
+        // could be killed before then, and no later run finds these keys once the rescue topic is
+        // marked as complete.
         for raced in &outcome.raced_keys {
             let line = concurrent_write_line(raced);
             writeln!(io::stderr(), "{}: {line}", replay.route.target.topic)
@@ -102,8 +103,9 @@ impl Job<'_> {
         Ok(Ending::Replayed)
     }
 
-    /// Checks that the target cluster and the rescue topics are unchanged. A switch without a write
-    /// fence would not stop a replay.
+    /// Checks that the target cluster and the rescue topics are unchanged. A switch may have made
+    /// the other cluster active. Unless ACLs deny writes on the old one, the replay would not
+    /// notice.
     async fn confirm(&self, route: &Route) -> Result<(), JobError> {
         let clusters = Clusters::read(self.config, self.mirror).await?;
         let clusters = clusters.ok_or(JobError::RescueTopicsChanged)?;

@@ -1,6 +1,7 @@
 //! `truemirror replay`: sends the records in rescue topics to the active cluster. A *rescue topic*
-//! holds records that were saved from a standby before a repair removed them. Rescue topics of the
-//! same topic on the same cluster are *siblings*, and may contain the same records.
+//! holds records that existed only on a diverged standby, and were saved before they were removed
+//! there. Rescue topics of the same topic on the same cluster are *siblings*, and may contain the
+//! same records.
 //!
 //! This file selects the rescue topics, asks for confirmation and prints the result.
 //! `truemirror_rescue::replay` reads and sends the records.
@@ -145,8 +146,9 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     Ok(summary)
 }
 
-/// Fails if the old cluster has late writes that are not in a rescue topic yet. Exit code 0 would
-/// claim that the active cluster has all records of the selected topics.
+/// Fails if producers wrote to the old cluster after mirroring was stopped, and those records are
+/// not in a rescue topic yet. Exit code 0 would claim that the active cluster has all records of
+/// the selected topics.
 async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), ReplayCommandError> {
     const NAMED_PARTITIONS: usize = 20;
     let selection = args.topics.selection();
@@ -166,7 +168,8 @@ async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), R
     Ok(())
 }
 
-/// The mirror that has this name or is paired with it. All mirrors if there is no name.
+/// Returns the mirror that has this name, or whose reverse mirror has it. Returns all mirrors if
+/// there is no name.
 fn mirrors<'c>(config: &'c Config, name: Option<&str>) -> Result<Vec<&'c Mirror>, UnknownMirror> {
     let has_this_pair = |mirror: &&Mirror| name.is_some() && mirror.pair.as_deref() == name;
     match config.mirrors.iter().find(has_this_pair) {
@@ -332,14 +335,16 @@ fn selected_by(selection: &Selection, rescue: &ListedRescueTopic) -> Option<Sele
     matches.then_some(SelectedBy::Pattern)
 }
 
-/// Only rescue topics on the same cluster count. An identical record in a rescue topic on the other
-/// cluster was replayed to its old offset and lost again, so it must be sent again.
+/// Whether two different rescue topics were saved from the same topic on the same cluster. A rescue
+/// topic on the other cluster does not count. If it has an identical record, that record was
+/// replayed to its old offset and then lost again, so it must be sent again.
 fn are_of_same_topic(one: &ListedRescueTopic, other: &ListedRescueTopic) -> bool {
     one.topic == other.topic && one.side == other.side && !one.place.is_same(&other.place)
 }
 
-/// A rescue topic with the old records of a recreated topic has no siblings, because its offsets
-/// are unrelated to those of the other rescue topics.
+/// Whether two rescue topics are siblings. One that holds the records of a topic from before it was
+/// deleted and recreated has no siblings, because its offsets are unrelated to those of the other
+/// rescue topics.
 fn are_siblings(
     one: &ListedRescueTopic,
     other: &ListedRescueTopic,

@@ -1,7 +1,7 @@
 //! Formats the result of `truemirror replay` as text or JSON, and chooses its exit code. The
-//! command sends the records of *rescue topics*, which were saved from a standby before a repair
-//! removed them, to the active cluster. Each rescue topic gets a row with its counts, warnings and,
-//! once it is safe, the command that deletes it.
+//! command sends the records of *rescue topics* to the active cluster. These records existed only
+//! on a diverged standby, and were saved before they were removed there. Each rescue topic gets a
+//! row with its counts, warnings and, once it is safe, the command that deletes it.
 
 use std::fmt::Write;
 use std::slice::from_ref;
@@ -43,8 +43,8 @@ pub(super) struct Row {
     pub(super) active: Option<Arc<str>>,
     pub(super) ending: Ending,
     pub(super) outcome: ReplaySummary,
-    /// The unreplayed rescue topics of the same topic. Their replays need this one to detect
-    /// records that were rescued twice.
+    /// The other rescue topics of the same topic that have not been replayed yet. Their replays
+    /// need this one to detect records that were saved in both.
     pub(super) unfinished_siblings: Vec<ClusterTopic>,
 }
 
@@ -56,15 +56,17 @@ impl Row {
         )
     }
 
-    /// Whether this run sent the rescue topic from its start and skipped no superseded value. The
-    /// replay journal does not record why an earlier run skipped a record.
+    /// Whether this run sent the rescue topic from its start, and skipped no record because its key
+    /// has a newer value. If an earlier run did part of the work, this is unknown, because the
+    /// stored progress does not say why that run skipped a record.
     fn is_known_to_be_sent_whole(&self) -> bool {
         let outcome = &self.outcome;
         self.ending == Ending::Replayed && outcome.done_before == 0 && outcome.superseded == 0
     }
 
     fn delete_command(&self) -> Option<String> {
-        // Another rescue topic of the same topic needs this one to recognise repeated records.
+        // Do not advise the deletion while an unreplayed rescue topic of the same topic needs this
+        // one to recognize repeated records.
         let is_needless = self.is_done() && self.unfinished_siblings.is_empty();
         let advice = Destruction::AdvisedDeletion {
             own_records: is_needless.then_some(0),
@@ -238,7 +240,8 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
     }
 }
 
-/// Omits the `confirmed` warnings, which the confirmation prompt has already shown.
+/// Formats the result as text. Omits the `confirmed` warnings, which the confirmation prompt has
+/// already shown.
 pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
     if rows.is_empty() {
         return "There are no rescue topics to replay.\n".to_owned();

@@ -126,7 +126,8 @@ pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyComma
     Ok(results.iter().all(|verified| verified.report.is_equal()))
 }
 
-/// Verifies one mirror. A pair has a result for each direction in which it mirrors topics.
+/// Verifies one mirror. If it has a reverse mirror, there is a result for each direction in which
+/// topics are mirrored.
 async fn verify_mirror<'m>(
     config: &Config,
     mirror: &'m Mirror,
@@ -260,7 +261,9 @@ impl Direction<'_, '_> {
             PartitionHistory {
                 common,
                 compacted_below: notes.compacted_below(partition.partition, common),
-                // A later mirror may have replicated records beyond the switch.
+                // Records after the offset of a switch are not copies, unless a later mirror has
+                // replicated records beyond it. So the offset counts only if mirroring has not
+                // restarted since it was stopped.
                 switched_at: common
                     .stopped_end()
                     .and_then(|_| self.here.switched_at(earlier.mirror, partition, ids)),
@@ -285,7 +288,8 @@ impl Direction<'_, '_> {
     }
 }
 
-/// Reads a cluster's state topic, in which truemirror records the history of the mirrored topics.
+/// Reads a cluster's state topic, in which truemirror stores when each topic was mirrored, and in
+/// which direction.
 async fn states(config: &Config, cluster: &Cluster) -> Result<Option<ReadModel>, ClusterError> {
     let timeout = config.destination.connection.request_timeout;
     let listed = Listed::list(cluster, Topics::All, timeout).await?;

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_come_first_and_have_details() {
+    fn differing_partitions_are_listed_first_and_with_details() {
         let mut parts: Vec<_> = (0..40).map(|at| part(at, 0, Outcome::Equal)).collect();
         parts[5] = part(5, 7, Outcome::Equal);
         parts[39] = part(

@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_selects_a_cluster_as_mirrormaker_does() {
+    fn a_key_prefix_selects_the_settings_of_one_cluster_as_in_mirrormaker() {
         let text = "clusters=a,b,c,d\nsecurity.protocol=SSL\nssl.truststore.location=all\na->b.\
                     enabled=true\na.bootstrap.servers=a:1\nb.ssl.truststore.location=b\nb.\
                     consumer.ssl.truststore.location=b\nb.producer.ssl.keystore.location=k\nc.\
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn stray_lines_are_counted_but_not_logged() {
+    fn lines_that_are_not_settings_are_counted_but_not_logged() {
         let text =
             "acks=all\nclient.id=x\nMIGHAgEAMBMG==\nhunter2\n\"hunter.2\";\n-----END KEY-----";
         let properties = Properties::parse(text.as_bytes()).unwrap();

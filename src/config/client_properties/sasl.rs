@@ -50,7 +50,8 @@ pub(super) fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
         "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
         "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),
         "OAUTHBEARER" => read_oauth(settings, TokenIssuer::Endpoint).map(Sasl::OauthBearer),
-        // Amazon MSK accepts the same signature as an OAUTHBEARER token.
+        // Amazon MSK also accepts the IAM signature as an OAUTHBEARER token, so that mechanism is
+        // used instead.
         "AWS_MSK_IAM" => read_oauth(settings, TokenIssuer::Aws).map(Sasl::OauthBearer),
         _ => {
             settings.refuse_value(&mechanism, ALLOWED);
@@ -127,7 +128,8 @@ enum TokenIssuer {
     Aws,
 }
 
-/// `issuer` is the one that the mechanism implies.
+/// Reads the OAuth settings. `issuer` is the token issuer that `sasl.mechanism` implies, which a
+/// configured Java class can override.
 fn read_oauth(settings: &mut Settings<'_>, issuer: TokenIssuer) -> Option<Oauth> {
     read_jaas(settings, &["OAuthBearerLoginModule", "IAMLoginModule"]);
 
@@ -250,8 +252,8 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
     })
 }
 
-/// Java has an option `extension_NAME` for each SASL extension. librdkafka has one list of
-/// `NAME=VALUE`.
+/// Reads the SASL extensions. Java has an option `extension_NAME` for each of them, and librdkafka
+/// has one list of `NAME=VALUE`.
 fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
     let mut extensions = Vec::new();
     for key in settings.left() {

@@ -100,7 +100,8 @@ fn file_or_pem(
         settings.refuse_both(&file, pem);
     }
 
-    // Later errors print the path, and a stray backslash would append the next line's secret to it.
+    // Reject a path that contains another setting. A stray backslash at the end of the line appends
+    // the next line, which may be a secret, and later errors would print it as part of the path.
     let has = |part: &str| file.text.contains(part);
     let has_setting = has("=") && ["ssl.", "sasl.", "password"].into_iter().any(has);
     if has_setting || has("-----BEGIN") || has("\0") {

@@ -31,7 +31,7 @@ pub(super) const UNKNOWN: &str = "unknown";
 #[derive(Debug)]
 pub(super) struct Row<'f> {
     pub(super) topic: &'f DescribedMirrorTopic,
-    /// The number of its partitions that are not stopped.
+    /// The number of its partitions whose mirroring has not been stopped.
     pub(super) partitions: usize,
     pub(super) loss: Loss,
     /// Its open transactions, as lines; `None` if unknown.
@@ -44,7 +44,7 @@ pub(in crate::operate) struct Losses<'f> {
     pub(super) rows: Vec<Row<'f>>,
     /// Topics that clients may be using on the source, but for which there is no estimate.
     pub(super) uncounted: Vec<String>,
-    /// The uncounted topics that are no longer mirrored.
+    /// The topics in `uncounted` that are no longer mirrored.
     pub(super) unmirrored: &'f [String],
     /// A warning that the source may also have records in topics whose names are unknown.
     pub(super) uncertainty: Option<String>,
@@ -65,8 +65,8 @@ pub(super) fn losses_by_partition(
 }
 
 impl Forecast {
-    /// The losses of the topics in `selection` that are not stopped, and of all topics of the
-    /// `verdict`.
+    /// Returns the losses of the topics in `selection` whose mirroring has not been stopped, and of
+    /// all topics in `verdict`, the readiness report for the failover.
     pub(in crate::operate) fn losses(
         &self,
         selection: &Selection,
@@ -77,20 +77,22 @@ impl Forecast {
             selection.contains(topic)
         });
 
-        // If the source could not be listed, a row omits the partitions that no process has started
-        // to mirror.
+        // If the source's topics and partitions could not be listed, a row omits the partitions
+        // that no process has started to mirror.
         let is_listed = self.is_listed();
         for row in &mut rows {
             let name = &*row.topic.topic_name;
-            // While a topic is being started, a row can also leave out partitions as STOPPED.
+            // While mirroring of a topic is being restarted, some of its partitions may still show
+            // as STOPPED, and the row omits those too.
             let lacks_partitions = !is_listed || row.partitions < row.topic.partitions.len();
             if lacks_partitions && verdict.incomplete.contains(name) {
                 row.loss = Loss::unknown(Unknown::NotCopied);
             } else if verdict.starting_late.contains(name) {
                 row.loss = Loss::unknown(Unknown::StandbyStartsLate);
             } else if verdict.unchecked.contains(name) && row.loss.records().most.is_some() {
-                // The count compares only the log end offsets. The start offsets are compared by
-                // the verdict, which could not check this topic.
+                // The record count compares only the log end offsets of both clusters. The log
+                // start offsets are compared by the readiness check, which could not check this
+                // topic. So the count may be too low.
                 row.loss = Loss::unknown(Unknown::NoLeader);
             }
         }
@@ -142,7 +144,7 @@ fn row<'f>(
     observations: &Observations,
     loss_of: impl Fn(i32) -> Option<&'f ForecastPartition>,
 ) -> Option<Row<'f>> {
-    // A partition stays STOPPED for a moment after a start.
+    // A partition stays STOPPED for a moment after `truemirror start`, but it must be counted.
     let is_started = topic.desired_state == PartitionState::Mirroring.number();
     let mirrored: Vec<_> = topic
         .partitions
@@ -226,7 +228,7 @@ impl Losses<'_> {
             .map_or(loss, |time| loss.with_unlisted(time))
     }
 
-    /// The topics that are not stopped.
+    /// The topics whose mirroring has not been stopped.
     pub(in crate::operate) fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
         self.rows.iter().map(|row| &row.topic.topic_name)
     }
@@ -252,7 +254,8 @@ impl Losses<'_> {
         !self.unmirrored.is_empty()
     }
 
-    /// The forecast, with a final line feed; empty if the command would stop nothing.
+    /// Returns the forecast, with a final line feed. It is empty if the failover would affect no
+    /// topic.
     pub(in crate::operate) fn text(&self, names: BySide<&str>, contact: SourceContact) -> String {
         if self.rows.is_empty() && self.uncounted.is_empty() {
             return String::new();
@@ -313,8 +316,9 @@ impl Losses<'_> {
         lines.join("\n")
     }
 
-    /// Earlier losses of partitions that are not FAILED, such as gaps. The source does not have
-    /// these records either.
+    /// Returns a line for each partition that is still mirroring but has lost records earlier, for
+    /// example because they expired before they were mirrored. The source does not have these
+    /// records either.
     fn gaps(&self) -> impl Iterator<Item = String> {
         self.rows.iter().flat_map(|row| {
             let mirroring = row.topic.partitions.iter();
@@ -425,7 +429,8 @@ impl Losses<'_> {
         }
 
         // A transaction's commit is acknowledged to the producer before its markers reach the
-        // partitions.
+        // partitions. A transaction that looks open may therefore be committed already, and losing
+        // it would violate `--max-loss 0`.
         let is_open = |row: &&Row<'_>| {
             row.open_transactions
                 .as_ref()

@@ -25,12 +25,13 @@ use super::members::{find_mirror, gather, merge};
 use super::server::{OperateError, Server, ServerArgs};
 use super::show::{known_duration, state_of};
 
-/// A mirror as all processes describe it, and the server's forecast.
+/// A mirror as all processes describe it, and the loss forecast of the process that the command
+/// talks to (the server).
 #[derive(Debug)]
 pub(super) struct Forecast {
     mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
-    /// `None` if the server runs an older version.
+    /// The mirror's `metadata_refresh_interval`. `None` if the server runs an older version.
     refresh_interval: Option<Duration>,
     observations: Observations,
     /// The topics that are no longer mirrored, and that the command names.
@@ -66,7 +67,8 @@ pub(super) async fn fetch(
     let mut forecasts = response.forecasts.into_iter();
     let forecast = forecasts.find(|forecast| *forecast.mirror_name == *name);
     if let Some(forecast) = &forecast {
-        // The processes do not describe the newest partitions of the source yet.
+        // The source may have new partitions that no process has discovered yet. They appear only
+        // in the forecast, so add them to the description.
         gathered.mirrors = merge(vec![gathered.mirrors, vec![as_description(forecast)]]);
     }
 
@@ -132,7 +134,7 @@ fn observations_from_lags(
     observations
 }
 
-/// `None` if the process runs an older version.
+/// Asks how old the copy of each partition is. Returns `None` if the process runs an older version.
 async fn describe_copies(
     args: &ServerArgs,
     mirror: &str,
@@ -226,7 +228,7 @@ impl Forecast {
             .is_some_and(|forecast| !forecast.partitions.is_empty())
     }
 
-    /// The topics that an earlier command has stopped.
+    /// The topics whose mirroring an earlier command has stopped.
     pub(super) fn stopped_topics(&self) -> impl Iterator<Item = &Arc<str>> {
         self.mirror
             .topics
