@@ -12,8 +12,8 @@ const SHOWN_CHARS: usize = 40;
 /// The number of bytes to show of a key or value that is not text.
 const SHOWN_BYTES: usize = 8;
 
-/// The setting `log.hide_records`. The whole process has one switch, because many reasons and log
-/// lines describe records.
+/// The setting `log.hide_records`. The whole process has one switch, because many error messages
+/// and log lines describe records.
 static HIDE_RECORDS: AtomicBool = AtomicBool::new(false);
 
 /// Hides keys and values in all later texts of [`describe`], or shows them again.

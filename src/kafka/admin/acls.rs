@@ -27,8 +27,8 @@ pub const ACLS_AT_ONCE: usize = 200;
 /// The filter value that matches every type or operation (`ANY` in each of Kafka's enums).
 const ANY: i8 = 1;
 
-/// ACLs with longer names are skipped, because they would not fit into the state records that track
-/// which ACLs truemirror has created.
+/// ACLs with longer names are skipped. truemirror tracks the ACLs that it has created in records of
+/// its internal state topic, and such names would not fit into one.
 const LONGEST_NAME: usize = 16_384;
 
 const SUBJECT: &str = "ACLs";

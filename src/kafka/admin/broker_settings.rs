@@ -4,7 +4,8 @@
 use super::{Configs, describe_broker_configs};
 use crate::cluster::{Cluster, Lane};
 
-/// `None` if the broker is unreachable, or if DescribeConfigs on the cluster is denied.
+/// Returns the effective configs of one broker. `None` if the broker is unreachable, or if
+/// DescribeConfigs on the cluster is denied.
 #[truemirror_host::boxed]
 pub async fn broker_settings(cluster: &Cluster) -> Option<Configs> {
     let broker = *cluster.leaders().brokers.keys().next()?;

@@ -99,8 +99,9 @@ pub fn topic_configs(configs: &Configs) -> SourceConfigs {
     }
 }
 
-/// Adds the broker defaults that `other_topic` of the same cluster reveals. For a config that a
-/// topic overrides, Kafka does not report a default that is set in hours or minutes.
+/// Fills in the broker defaults that `configs` lacks, from the configs of `other_topic` on the same
+/// cluster. A default can be missing for a config that the topic overrides: Kafka then does not
+/// report a default that is set in hours or minutes.
 pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs {
     for (key, entry) in &mut configs {
         if entry.default.is_none() {
@@ -110,9 +111,11 @@ pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs 
     configs
 }
 
-/// The configs that a destination topic needs, derived from those of the source topic. A source
-/// broker default that deletes, rejects or changes records is treated as a topic-level config,
-/// unless `destination` is known to have the same default.
+/// Returns the configs of a source topic, with those to set on the destination topic marked as
+/// topic-level (`ConfigSource::TOPIC`). Besides the topic's own configs, this marks each broker
+/// default of the source that deletes, rejects or changes records, so that both topics treat
+/// records alike. Such a default stays unmarked only if `destination` is known to have the same
+/// default.
 pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     let mut configs = source.clone();
     for (key, limit) in timestamp_limits(&effective(source)) {

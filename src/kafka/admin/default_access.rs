@@ -50,7 +50,7 @@ pub struct AccessProbe<'c> {
 }
 
 impl AccessProbe<'_> {
-    /// `acls` are all ACLs of the cluster.
+    /// Finds out whether the cluster is open or closed. `acls` are all ACLs of the cluster.
     pub async fn default_access(&self, acls: &Acls) -> Result<DefaultAccess, AdminError> {
         Ok(match self.may_use_unguarded_resource(acls).await? {
             None => DefaultAccess::Unknown,
@@ -60,8 +60,9 @@ impl AccessProbe<'_> {
         })
     }
 
-    /// True if the cluster hides a topic that no ACL names. In that case it is closed, or an ACL
-    /// for all topics exists, so another ACL locks nobody out. Needs no permission.
+    /// True if the cluster denies Describe on a topic name that no ACL mentions. In that case the
+    /// cluster is closed, or an ACL for all topics exists. Either way, clients already need an ACL
+    /// for every topic, so a further ACL locks nobody out. The check needs no permission.
     pub async fn hides_unnamed_topics(&self) -> Result<bool, AdminError> {
         self.hides_any(&[self.unused_topic()]).await
     }
@@ -88,7 +89,8 @@ impl AccessProbe<'_> {
         }))
     }
 
-    /// A denial proves that truemirror is not a superuser.
+    /// True if the broker denies truemirror an operation on the cluster, or hides a topic that has
+    /// ACLs. Such a denial proves that truemirror is not a superuser.
     async fn is_denied_anything(&self, acls: &Acls) -> Result<bool, AdminError> {
         let cluster = describe_cluster(self.connection, self.timeout).await?;
         if !denied_of_cluster(cluster.cluster_authorized_operations).is_empty() {

@@ -23,7 +23,8 @@ pub enum MarkerAccess {
     Unsupported,
 }
 
-/// `topic` need not exist.
+/// Finds out whether the connected broker accepts WriteTxnMarkers from us. The test request names
+/// `topic`, which need not exist.
 pub async fn marker_access(
     connection: &Connection,
     topic: &Arc<str>,

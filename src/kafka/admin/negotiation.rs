@@ -36,6 +36,7 @@ pub struct WantedTopic {
     pub topic: NewTopic,
     /// The configs without which the topic is useless. `max.message.bytes` is never among them.
     pub required: BTreeSet<Arc<str>>,
+    /// The lowest replication factor to fall back to if the cluster rejects the wanted one.
     pub fewest_replicas: i16,
 }
 
@@ -43,11 +44,13 @@ pub struct WantedTopic {
 #[derive(Clone, Debug)]
 pub struct AcceptedTopic {
     pub topic: NewTopic,
+    /// The replication factor and the effective configs that the validation has reported.
     pub creatable: Creatable,
     pub concessions: Vec<Concession>,
 }
 
-/// For a topic that the cluster has accepted without prior validation.
+/// Converts a wanted topic that the cluster has accepted as it is. No validation request was sent,
+/// so nothing was given up and `creatable` is empty.
 impl From<WantedTopic> for AcceptedTopic {
     fn from(wanted: WantedTopic) -> Self {
         Self {
@@ -93,14 +96,15 @@ impl fmt::Display for Concession {
     }
 }
 
-/// The last cap on `max.message.bytes` that was found. Most topics of a cluster share it.
+/// The highest `max.message.bytes` that the cluster's policy accepted in the last search. The next
+/// search uses it as a hint, because most topics of a cluster have the same cap.
 #[derive(Debug, Default)]
 pub struct KnownBatchLimit(AtomicI64);
 
 /// Sends the validation requests to one cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Negotiator<'c> {
-    /// The controller for new topics, and any broker for existing ones.
+    /// A connection to the controller for new topics, or to any broker for existing ones.
     pub connection: &'c Connection,
     pub timeout: Duration,
     pub known_limit: &'c KnownBatchLimit,
@@ -114,8 +118,8 @@ enum Subject<'t> {
 }
 
 impl Negotiator<'_> {
-    /// Fails if the cluster rejects a required config, or rejects the creation for an unrelated
-    /// reason.
+    /// Returns the closest match to `wanted` that the cluster would create. Fails if the cluster
+    /// rejects a required config, or rejects the creation for an unrelated reason.
     #[truemirror_host::boxed]
     pub async fn new_topic(&self, wanted: &WantedTopic) -> Result<AcceptedTopic, AdminError> {
         match creatable_topic(self.connection, &wanted.topic, self.timeout).await {
@@ -142,9 +146,10 @@ impl Negotiator<'_> {
         Ok(accepted)
     }
 
-    /// The topic with only the required configs and the highest accepted replication factor. If the
-    /// cluster rejects even those configs, their values may be its defaults, so a topic without any
-    /// configs is tried next.
+    /// Finds a minimal topic that the cluster accepts, as the starting point for adding configs. It
+    /// first tries only the required configs. If the cluster rejects that, it tries no configs at
+    /// all, because the required values may be the broker defaults anyway. It then also lowers the
+    /// replication factor step by step until one is accepted.
     async fn least_topic(&self, wanted: &WantedTopic) -> Result<AcceptedTopic, AdminError> {
         let factor = wanted.topic.replication_factor;
         let mut topic = wanted.topic.clone();
@@ -228,8 +233,9 @@ impl Negotiator<'_> {
         Ok(())
     }
 
-    /// Validates the overrides that an existing topic is `missing`, and lowers `max.message.bytes`
-    /// among them if the cluster caps it. Fails if the cluster rejects any other override.
+    /// Validates the config overrides in `missing`, which truemirror wants to set on an existing
+    /// topic. If the cluster caps `max.message.bytes`, lowers that entry of `missing` and returns
+    /// the concession. Fails if the cluster rejects any other override.
     #[truemirror_host::boxed]
     pub async fn overrides(
         &self,
@@ -294,7 +300,8 @@ impl Negotiator<'_> {
 
     async fn validate_creation(&self, topic: &NewTopic) -> Answer<Creatable> {
         match creatable_topic(self.connection, topic, self.timeout).await {
-            // The controller applies its quota only after the configs and the policy have passed.
+            // This error means that the request is acceptable, because the controller applies its
+            // quota only after the configs and the policy have passed.
             Err(error) if error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => {
                 Ok(Ok(Creatable {
                     replication_factor: None,

@@ -21,7 +21,8 @@ use super::negotiation::{KnownBatchLimit, Negotiator, WantedTopic};
 use super::topics::{NewTopic, create_topic};
 use crate::network::connection::Connection;
 
-/// The remedy for a tenant if a policy rejects a topic that truemirror must create.
+/// What to tell an operator who does not administer the cluster, if its policy rejects a topic that
+/// truemirror must create.
 pub const POLICY_ADVICE: &str = "ask the cluster's operator to allow this in its policy \
                                  (create.topic.policy.class.name, alter.config.policy.class.name)";
 
@@ -30,19 +31,21 @@ pub struct NewCopy<'a> {
     pub name: &'a Arc<str>,
     pub partitions: i32,
     pub source: &'a SourceConfigs,
-    /// The configs of any destination topic, for the broker defaults that they reveal.
+    /// The configs of any existing topic on the destination. They reveal the broker defaults there.
     pub defaults: &'a Configs,
+    /// True for a config that the mirror is configured not to set on the destination.
     pub is_excluded: &'a (dyn Fn(&str) -> bool + Sync),
     pub replication_factor: i16,
+    /// The lowest replication factor to fall back to if the cluster rejects the wanted one.
     pub fewest_replicas: i16,
     /// The tiered storage configs for the new topic.
     pub tiering: Values,
 }
 
 impl NewCopy<'_> {
-    /// The config overrides that apply while the topic is mirrored. Some depend on the broker
-    /// version. Including those from the start saves a separate AlterConfigs request after the
-    /// creation.
+    /// The config overrides that apply while the topic is mirrored. Some of them exist only in
+    /// certain broker versions, which `defaults` reveals. Including those in the CreateTopics
+    /// request saves a separate AlterConfigs request after the creation.
     pub fn overrides(&self) -> BTreeMap<Arc<str>, HeldRule> {
         let in_all_versions = held_configs(&self.source.effective, &Values::new());
         let mut overrides = held_configs(&self.source.effective, &effective(self.defaults));
@@ -100,7 +103,8 @@ impl WantedTopic {
         }
     }
 
-    /// The state topic, for a cluster with the given number of running `brokers`.
+    /// The state topic, in which truemirror stores its state. Its replication factor is at most the
+    /// number of running `brokers`.
     pub fn state_topic(
         name: &str,
         partitions: i32,

@@ -20,8 +20,10 @@ pub fn replication_factor_of(topic: &TopicMetadata) -> i16 {
     i16::try_from(counts.min().unwrap_or(0)).unwrap_or(i16::MAX)
 }
 
-/// The factor for the CreateTopics request of the topic `name`. A failed validation never lowers
-/// it: the creation itself then reports the error.
+/// Returns the replication factor for the CreateTopics request of the topic `name`: the broker
+/// default if it meets `replication`, or else the highest acceptable factor that the controller
+/// allows. Only INVALID_REPLICATION_FACTOR lowers the factor. If a validation fails for another
+/// reason, the creation itself will report that error.
 #[truemirror_host::boxed]
 pub async fn choose_replication_factor(
     cluster: &Cluster,

@@ -1,9 +1,9 @@
 //! Works out which configs to copy from a source topic that is itself a mirrored topic, as in a
 //! chain of mirrors or during failback.
 //!
-//! While a topic is mirrored, truemirror overrides (*holds*) some of its configs, such as the
-//! retention. These overrides must not be copied onward, so this file recovers the values that the
-//! topic's owner originally set.
+//! While a topic is mirrored, truemirror overrides some of its configs, such as the retention.
+//! These overrides must not be copied onward, so this file recovers the *original* values, which
+//! the topic's administrator had set.
 
 use std::sync::Arc;
 
@@ -18,13 +18,14 @@ use crate::admin::{ConfigSource, Configs, effective, to_be_copied, topic_configs
 pub struct SourceTopic {
     /// The effective values. They determine which batches the source's log can contain.
     pub in_force: Values,
-    /// The configs as the topic's owner set them.
+    /// The original configs, without truemirror's overrides.
     owned: Configs,
 }
 
 impl SourceTopic {
-    /// `restored` has the owner's values for the configs that a mirror into the source cluster
-    /// overrides.
+    /// Recovers the original configs from those that a broker has `described`. If another mirror
+    /// writes to this topic, `restored` has the original values of the configs that it overrides.
+    /// `None` there stands for the broker default.
     pub fn new(described: Configs, restored: &[ConfigChange]) -> Self {
         let mut in_force = effective(&described);
         undo_filling(&mut in_force, restored);
@@ -37,8 +38,9 @@ impl SourceTopic {
 
         let mut owned = described;
         for (key, value) in restored {
-            // A value that differs from the override is the owner's: either a switch or failover
-            // has restored it, or the owner has removed the override manually.
+            // A value that differs from the override is not truemirror's, so it stays. Either a
+            // switch or failover has restored the original, or an administrator has removed the
+            // override manually.
             let is_still_held = in_force
                 .get(key)
                 .is_some_and(|current| is_held(key, current));
@@ -49,7 +51,8 @@ impl SourceTopic {
                 continue;
             };
 
-            // If the owner's value is an unknown default, the override stays: it deletes nothing.
+            // If the original value is a broker default that we do not know, the value of the
+            // override stays. That is safe, because it deletes no records.
             if let Some(of_owner) = value.as_ref().or(entry.default.as_ref()) {
                 entry.value = Some(Arc::clone(of_owner));
             }
@@ -61,17 +64,19 @@ impl SourceTopic {
         Self { in_force, owned }
     }
 
-    /// The owner's configs for a topic at the `destination`: see [`to_be_copied`].
+    /// The original configs, with those to set on a topic at the `destination` marked: see
+    /// [`to_be_copied`].
     pub fn to_be_copied(&self, destination: &Configs) -> Configs {
         to_be_copied(&self.owned, destination)
     }
 
-    /// The owner's effective values of the configs that delete records.
+    /// The original effective values of the configs that delete records.
     pub fn retention(&self) -> Retention {
         Retention::of(&effective(&self.owned))
     }
 
-    /// The owner's values to copy, and the effective values.
+    /// Returns the original values to set on the destination topic, and the values that are in
+    /// effect on the source topic.
     pub fn configs(&self, destination: &Configs) -> SourceConfigs {
         SourceConfigs {
             own: topic_configs(&self.to_be_copied(destination)).own,
@@ -88,7 +93,7 @@ mod tests {
     use crate::admin::ConfigEntry;
 
     #[test]
-    fn a_source_counts_as_compacted_while_a_bulk_fill_overrides_its_cleanup_policy() {
+    fn a_source_counts_as_compacted_while_truemirror_has_temporarily_disabled_compaction() {
         let entry = |value: &str| ConfigEntry {
             value: Some(value.into()),
             source: ConfigSource::TOPIC,
@@ -99,7 +104,9 @@ mod tests {
             (POLICY.into(), entry("delete")),
             ("segment.ms".into(), entry(&i64::MAX.to_string())),
         ]);
-        // Unless the configs of a bulk fill are recorded, an operator has set the policy.
+        // While truemirror fills large offset holes of a topic in bulk, it disables compaction, and
+        // saves the original values of all `KEYS`. If these are not all saved, it was an operator
+        // who set the policy to `delete`.
         for (recorded, policy) in [(&KEYS[..], "compact,delete"), (&[POLICY], "delete")] {
             let restored = recorded.iter().map(|key| (Arc::from(*key), None));
             let source = SourceTopic::new(described.clone(), &Vec::from_iter(restored));

@@ -24,7 +24,8 @@ impl TieredStorage {
         }
     }
 
-    /// `None` if the brokers do not show their configs.
+    /// Whether the cluster has tiered storage enabled. `None` if the brokers do not show their
+    /// configs.
     pub async fn is_enabled(&self) -> Option<bool> {
         let ask = async || {
             let settings = broker_settings(&self.cluster).await?;
@@ -34,9 +35,10 @@ impl TieredStorage {
         *self.is_enabled.get_or_init(ask).await
     }
 
-    /// The configs that `copy`, a topic on this cluster, needs to be tiered like its source. If it
-    /// is unknown whether the cluster has tiered storage, they are still returned, and a rejection
-    /// is reported like any other.
+    /// Returns the configs that a mirrored topic on this cluster still needs to be tiered like its
+    /// source. `copy` has the topic's current values. The result is empty if the cluster is known
+    /// to have no tiered storage. If that is unknown, the configs are still returned, and a
+    /// rejection of them is reported like any other.
     #[truemirror_host::boxed]
     pub async fn missing_configs(
         &self,

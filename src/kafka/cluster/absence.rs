@@ -38,7 +38,8 @@ impl TopicPresence {
         !matches!(self, Self::EmptySince(_))
     }
 
-    /// Restarts the wait, because a broker that did not respond may be restarting.
+    /// Called when no broker could be reached. Restarts the `EMPTY_FOR` period during which an
+    /// empty listing is not trusted, because a broker that did not respond may be restarting.
     pub(super) fn note_failure(&mut self) {
         if let Self::EmptySince(_) = self {
             *self = Self::HasTopics;
@@ -46,7 +47,9 @@ impl TopicPresence {
     }
 }
 
-/// A denied topic proves nothing: brokers check the permission before they look for the topic.
+/// True if the response shows that a topic exists, by listing its partitions. A topic with an
+/// authorization error proves nothing, because brokers check the permission before they look for
+/// the topic.
 pub(super) fn shows_any_topic(response: &Metadata) -> bool {
     response
         .topics

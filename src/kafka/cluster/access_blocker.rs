@@ -44,8 +44,9 @@ impl Cluster {
     pub fn access_blocker(&self, asked_at: Instant) -> Option<AccessBlocker> {
         let options = &self.inner.options;
 
-        // The refresh may be waiting for an earlier caller's authentication, which spends at most
-        // `connect_timeout` on obtaining its ticket or token.
+        // The refresh may be waiting for an authentication that another caller started earlier.
+        // That authentication spends at most `connect_timeout` on obtaining its ticket or token, so
+        // it can only have blocked a refresh that began within this time.
         if let Some(held_up) = options.secured.held_up_login()
             && asked_at <= held_up.answered_at + options.connect_timeout
         {

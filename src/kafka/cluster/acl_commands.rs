@@ -11,7 +11,8 @@ use super::tools::{PREFIXED, Tools, quoted};
 const RESOURCES_IN_COMMAND: usize = 100;
 
 impl Tools {
-    /// Removes exactly these ACLs. Resources of one type with the same ACLs share a command.
+    /// Returns the commands that remove exactly these ACLs. Resources of one type with the same
+    /// ACLs share a command.
     pub fn remove_acls<'r>(&self, rules: impl IntoIterator<Item = &'r AclRule>) -> Vec<String> {
         let mut operations = BTreeMap::<_, String>::new();
         for rule in rules {
@@ -78,7 +79,8 @@ fn holder_arguments(rule: &AclRule) -> String {
     arguments.join(" ")
 }
 
-/// The tool writes DESCRIBE_CONFIGS as DescribeConfigs.
+/// The name of an operation as `kafka-acls.sh` writes it, such as DescribeConfigs for
+/// DESCRIBE_CONFIGS.
 fn tool_name(operation: Operation) -> String {
     let words = operation
         .name()

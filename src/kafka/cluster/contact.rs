@@ -54,7 +54,8 @@ impl Contact {
         }
     }
 
-    /// Like `new`, but also counts the signs of life that only the connections of `cluster` see.
+    /// Like `new`, but also counts the signs of life that only the connections of `cluster` see,
+    /// such as a broker that responds but rejects our credentials.
     #[doc(hidden)]
     pub fn of(mirror: &str, cluster: &Cluster) -> Self {
         Self {
@@ -78,15 +79,15 @@ impl Contact {
         }
     }
 
-    /// Records that the cluster has responded to another process. It is alive, even if this process
-    /// cannot reach it.
+    /// Records that the cluster has responded to another truemirror process. It is alive, even if
+    /// this process cannot reach it.
     #[doc(hidden)]
     pub fn responded_elsewhere(&self) {
         self.seen().last_answer = Some(Instant::now());
     }
 
-    /// Records that another process has seen a sign of life from a broker, but received no response
-    /// either.
+    /// Records that another truemirror process has found a broker alive, although failed
+    /// authentication or a quota blocks that process's requests.
     #[doc(hidden)]
     pub fn blocked_elsewhere(&self) {
         self.sign_of_life.note(Instant::now());

@@ -17,10 +17,11 @@ pub(crate) const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub(crate) struct Coordinators {
     /// All running brokers.
     pub(crate) brokers: Vec<BrokerId>,
-    /// Empty if the topic does not exist, or if truemirror may not describe it.
+    /// The running leaders of the internal topic's partitions, which are the coordinators. Empty if
+    /// the topic does not exist, or if truemirror may not describe it.
     pub(crate) leaders: BTreeSet<BrokerId>,
-    /// A partition without a leader. No broker lists its groups or transactions, and none reports
-    /// an error.
+    /// A partition of the internal topic that has no leader, if any. No broker lists the groups or
+    /// transactions that it stores, and none reports an error.
     pub(crate) leaderless_partition: Option<i32>,
 }
 

@@ -56,8 +56,9 @@ pub enum ClusterError {
     /// A broker lists no topics at all, as it does while it starts. Its response was not used.
     #[doc(hidden)]
     NoTopics { side: Side },
-    /// Wraps another variant with names from the configuration, for which the released variants
-    /// have no field. Match on [`Self::kind`].
+    /// Wraps another variant, and adds the names of the cluster and its files from the
+    /// configuration. The other variants are public API, so they cannot get a field for these.
+    /// Match on [`Self::kind`].
     #[doc(hidden)]
     Labelled { label: Arc<Label>, error: Box<Self> },
 }

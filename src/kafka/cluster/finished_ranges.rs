@@ -15,8 +15,8 @@ use truemirror_domain::types::TopicPartition;
 /// have been deleted.
 const KEPT_FOR: Duration = Duration::from_secs(24 * 3_600);
 
-/// Losing a range is safe: the group then resumes at its start offset, so it reprocesses records
-/// but skips none.
+/// The cached ranges, by group. Losing a range is safe: the group's start offset is then synced
+/// instead, so after moving to the other cluster the group reprocesses records but skips none.
 #[derive(Default)]
 pub(crate) struct FinishedRanges(BTreeMap<Arc<str>, GroupRanges>);
 

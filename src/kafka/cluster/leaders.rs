@@ -145,8 +145,8 @@ impl TopicMetadata {
             return self;
         }
 
-        // A response with only an error says nothing about the id. The leaders stay too, unless the
-        // topic is gone.
+        // A response with only an error says nothing about the topic id, so the known id is kept.
+        // The known leaders are kept too, unless the topic is gone.
         if self.has_only_error() {
             self.topic_id = known.topic_id;
             self.is_internal = known.is_internal;

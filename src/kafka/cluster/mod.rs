@@ -65,7 +65,8 @@ const REFRESH_TRIES: u32 = 3;
 /// time after which a failover treats its source as unresponsive.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A process has many handles on one cluster, and only the first of them logs its contact.
+/// Logs that the cluster has responded for the first time. A process has many handles on one
+/// cluster, and only the first one to receive a response logs it.
 fn log_first_contact(options: &ClusterOptions, cluster_id: &Arc<str>, connection: &Connection) {
     if !options.secured.had_contact.swap(true, Ordering::Relaxed) {
         let side = options.side;
@@ -97,11 +98,12 @@ struct ClusterState {
     finished_ranges: Mutex<FinishedRanges>,
     slow_share_groups: Mutex<BTreeSet<Arc<str>>>,
     refresh_requested: Notify,
-    /// The broker that last responded while another one did not.
+    /// The broker that last responded while another one did not. Requests that any broker can
+    /// handle go to it first.
     preferred: Mutex<Option<BrokerId>>,
-    /// Another cluster has responded to the last refresh.
+    /// True if a different cluster has responded to the last refresh.
     is_replaced: AtomicBool,
-    /// The last listing of all topics had `__consumer_offsets`.
+    /// True if the last listing of all topics contained `__consumer_offsets`.
     lists_consumer_offsets: AtomicBool,
     presence: Mutex<TopicPresence>,
     sign_of_life: SignOfLife,
@@ -232,14 +234,15 @@ impl Cluster {
         self.inner.cluster_id.get().cloned()
     }
 
-    /// True if truemirror may describe `__consumer_offsets`. Otherwise each request for this topic
-    /// would add a denial to the authorizer's log.
+    /// True if `__consumer_offsets` exists and truemirror may describe it. Callers ask for this
+    /// topic only then, because each denied request adds an entry to the authorizer's log.
     pub(crate) fn lists_consumer_offsets(&self) -> bool {
         self.inner.lists_consumer_offsets.load(Ordering::Relaxed)
     }
 
-    /// All readers of share groups use the same cached ranges, so that a failover estimate agrees
-    /// with the offset sync.
+    /// The cached offset ranges that share groups are known to have fully processed. All code that
+    /// reads share groups uses this one cache, so that the estimate of what a failover would
+    /// reprocess agrees with the offsets that are synced.
     pub(crate) fn finished_ranges(&self) -> MutexGuard<'_, FinishedRanges> {
         let ranges = self.inner.finished_ranges.lock();
         ranges.unwrap_or_else(PoisonError::into_inner)
@@ -269,7 +272,9 @@ impl Cluster {
         self.inner.broker(id, lane.into()).await
     }
 
-    /// Like [`Cluster::broker`], for appends that overlap with the destination's replication.
+    /// Like [`Cluster::broker`], but returns one of the connections that are reserved for
+    /// *overlapped* appends. These appends wait only for the leader, so they overlap with the
+    /// destination's replication of earlier writes.
     #[doc(hidden)]
     pub async fn for_overlap(
         &self,
@@ -306,9 +311,10 @@ impl Cluster {
         self.controller_on(lane.into()).await
     }
 
-    /// With ZooKeeper only the controller changes topics and replicas. Without ZooKeeper, Metadata
-    /// names a broker that forwards such requests. If that broker cannot be reached, another one
-    /// may forward them too.
+    /// Connects to the broker that Metadata names as the controller, or else to any broker. With
+    /// ZooKeeper only the controller changes topics and replicas. Without ZooKeeper, Metadata names
+    /// a broker that forwards such requests. If that broker cannot be reached, another one may
+    /// forward them too.
     #[truemirror_host::boxed]
     async fn controller_on(&self, lane: PoolLane) -> Result<Connection, ClusterError> {
         let brokers_only = Topics::Named(Vec::new());
@@ -531,9 +537,10 @@ impl ClusterState {
         }
     }
 
-    /// Verifies a `response` that has none of the requested topics. If this client knew one of them
-    /// before, a full listing from the same broker must also lack that topic, and must not look
-    /// like that of a starting broker.
+    /// Returns whether to trust a `response` that has none of the requested topics, since a
+    /// starting broker responds in the same way. If this client knew one of the topics before, it
+    /// asks the same broker for all topics. That listing must also lack the topic, and must not
+    /// look like that of a starting broker.
     async fn confirms_absence(&self, response: &Metadata, connection: &Connection) -> bool {
         let leaders = Arc::clone(&self.leaders.borrow());
         let was_known = |name: &str| {
@@ -563,9 +570,9 @@ impl ClusterState {
             && !vanished.into_iter().any(is_back)
     }
 
-    /// A throttled connection receives nothing, sometimes for minutes, whether its broker is alive
-    /// or not. Brokers throttle each connection separately, so this probes liveness on another one.
-    /// Never returns.
+    /// Checks that the cluster is alive while one of its connections is throttled. A throttled
+    /// connection receives nothing, sometimes for minutes, whether its broker is alive or not.
+    /// Brokers throttle each connection separately, so the check uses another one. Never returns.
     async fn probe_while_throttled(&self) {
         let is_of_caller = |key: &Key| key.lane() != PoolLane::Liveness;
         loop {
@@ -592,7 +599,8 @@ impl ClusterState {
         response.is_ok()
     }
 
-    /// Records whether the last address that was tried belongs to another cluster.
+    /// Converts a connection failure to a `ClusterError`, and records whether the last address that
+    /// was tried belongs to another cluster.
     fn note_connect_error(&self, source: ConnectError) -> ClusterError {
         self.presence().note_failure();
         if let ConnectError::AnotherCluster { .. } = source.decisive() {

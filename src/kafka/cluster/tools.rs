@@ -101,7 +101,8 @@ impl Tools {
         self.admin_file.as_deref()
     }
 
-    /// Our principal, unless brokers map names; `None` if only they know it.
+    /// Our principal as the brokers see it, assuming that they have no principal mapping rules.
+    /// `None` if only they know it.
     pub fn own_principal(&self) -> Option<String> {
         self.principal.clone().or_else(|| self.login.principal())
     }
@@ -120,7 +121,9 @@ impl Tools {
         self.login.has_iam()
     }
 
-    /// The name of a mirrored topic on this cluster. On a source, it lacks the topic prefix.
+    /// Translates the name of a mirrored topic to its name on this cluster. A mirror can add a
+    /// prefix to topic names at the destination, and truemirror uses the prefixed names internally.
+    /// So for a source cluster, this removes the prefix.
     pub fn topic<'n>(&self, name: &'n str) -> &'n str {
         self.login.view.prefix().at_source(name)
     }
@@ -222,7 +225,8 @@ impl Tools {
         )
     }
 
-    /// The command that removes the ACL of `read_only = "acl"` from a topic.
+    /// The command that makes a topic writable again, by removing the Deny ACL that truemirror's
+    /// setting `read_only = "acl"` has put on it.
     pub fn allow_writes(&self, topic: &str) -> String {
         self.allow_writes_to_each(&[topic])
     }
@@ -241,8 +245,9 @@ impl Tools {
     }
 }
 
-/// The name of the administrator's client properties file. It never contains "source" or
-/// "destination": after a failback, the password of one cluster would be sent to the other.
+/// The name of the administrator's client properties file. It is derived from the cluster's name or
+/// address, never from its role as "source" or "destination". The roles swap in a failback, so the
+/// same file name would then send the password of one cluster to the other.
 pub fn admin_file(cluster_name: Option<&str>, server: &str) -> String {
     match cluster_name {
         Some(name) => format!("{name}-admin.properties"),
@@ -253,8 +258,8 @@ pub fn admin_file(cluster_name: Option<&str>, server: &str) -> String {
     }
 }
 
-/// Names the resources of these arguments of `kafka-acls.sh`. A prefix ends with `*`, as in a
-/// policy.
+/// Describes in words the resources that these arguments of `kafka-acls.sh` name. A prefix ends
+/// with `*`, as in an IAM policy.
 fn in_words(resources: &[&str]) -> String {
     let (pairs, ending) = match resources.strip_suffix(&PREFIXED) {
         Some(pairs) => (pairs, "*"),
@@ -271,8 +276,9 @@ fn in_words(resources: &[&str]) -> String {
     named.collect::<Vec<_>>().join(", ")
 }
 
-/// Formats a name for use in a message. Any client can choose the name of its group, so a name that
-/// could pass for a command is put in double quotes. The status page never offers quoted text as a
+/// Formats a name for use in a message. truemirror's status page recognizes commands in messages
+/// and offers them to the operator, and any client can choose the name of its group. So a name that
+/// could pass for a command is put in double quotes, because the page never treats quoted text as a
 /// command.
 pub fn in_prose(name: &str) -> String {
     if name.chars().all(|c| c.is_ascii_graphic() && c != '"') {

@@ -45,7 +45,9 @@ impl ClusterState {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the outcome of `first`, or an earlier response of another broker.
+    /// Sends `request` on `first`, and also to other brokers if `first` is slow. Returns the
+    /// outcome of `first` or an earlier response of another broker, with the connection that it
+    /// came from.
     pub(super) async fn ask_any<R: Request>(
         &self,
         first: Connection,

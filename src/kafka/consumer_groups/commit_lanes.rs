@@ -19,8 +19,8 @@ pub struct CommitLanes(usize);
 pub struct CommitLane(pub(super) PoolLane);
 
 impl CommitLane {
-    /// The connection that also reads offsets. A later read sees the commit, even if nobody waited
-    /// for its response.
+    /// The connection that also reads offsets. A broker handles the requests of a connection in
+    /// order, so a later read sees the offset commit, even if nobody waited for its response.
     pub const SHARED: Self = Self(PoolLane::Named(Lane::Groups));
 }
 
@@ -28,7 +28,9 @@ impl CommitLanes {
     /// Only [`CommitLane::SHARED`].
     pub const SHARED: Self = Self(1);
 
-    /// For a caller that waits for all responses before it reads the offsets again.
+    /// Chooses the number of connections for this many offset commits. The caller must wait for all
+    /// responses before it reads the offsets again, because requests on different connections are
+    /// not ordered.
     pub fn for_burst(commits: usize) -> Self {
         Self((commits / COMMITS_PER_CONNECTION).clamp(1, MOST_CONNECTIONS))
     }

@@ -82,7 +82,8 @@ pub fn knows_group_configs(connection: &Connection) -> bool {
     connection.offers::<DescribeGroupsRequest>(DESCRIBE_GROUPS_OF_KAFKA_4)
 }
 
-/// The groups with configs. `None` before Kafka 4.1, and without DescribeConfigs on the cluster.
+/// Lists the groups that have configs. `None` before Kafka 4.1, or if truemirror lacks the
+/// DescribeConfigs permission on the cluster.
 async fn groups_with_configs(
     connection: &Connection,
     timeout: Duration,

@@ -50,7 +50,8 @@ pub struct GroupListing {
 }
 
 impl GroupListing {
-    /// `known` has groups that the cluster has had before. If truemirror may not describe
+    /// Asks every broker for its selected groups and their offsets, and checks that the result is
+    /// complete. `known` has groups that the cluster has had before. If truemirror may not describe
     /// `__consumer_offsets`, their coordinators serve as a sample of all coordinators.
     #[truemirror_host::boxed]
     pub async fn read(
@@ -110,7 +111,8 @@ pub async fn read_all_groups(
         .complete()
 }
 
-/// The groups that have members. A group without a coordinator has none.
+/// Lists the groups that have members. This needs no check for completeness, because a group
+/// without a coordinator has no members.
 pub async fn groups_with_members(
     cluster: &Cluster,
     timeout: Duration,
@@ -132,8 +134,8 @@ pub async fn groups_with_members(
     Ok(active)
 }
 
-/// The `scopes` in which truemirror is not authorized to describe all groups. ListGroups omits such
-/// groups without an error.
+/// Returns those `scopes` (sets of group ids) in which truemirror is not authorized to describe all
+/// groups. ListGroups omits such groups without an error.
 #[truemirror_host::boxed]
 pub async fn hidden_scopes(
     cluster: &Cluster,
@@ -151,8 +153,9 @@ pub async fn hidden_scopes(
     Ok(scopes)
 }
 
-/// The group ids whose coordinators show whether a listing is complete. There are none unless the
-/// cluster has had a group, because FindCoordinator would create `__consumer_offsets`.
+/// Returns the group ids whose coordinators show whether a listing is complete. None are needed if
+/// truemirror may describe `__consumer_offsets`. The result is also empty if the cluster has never
+/// had a group, because FindCoordinator would then create that topic.
 pub fn witnesses(
     cluster: &Cluster,
     listed: &BTreeSet<&Arc<str>>,
@@ -168,7 +171,9 @@ pub fn witnesses(
         .cloned()
         .collect();
 
-    // Only a broker that is down can leave a partition without a leader.
+    // Only a broker that is down can leave a partition of `__consumer_offsets` without a leader. So
+    // the made-up ids, which cover all its partitions, are added only if some replica is on a
+    // broker that is not running.
     let leaders = cluster.leaders();
     let partitions = leaders
         .topics
@@ -181,8 +186,9 @@ pub fn witnesses(
     witnesses
 }
 
-/// Group ids with 124 consecutive Java hash codes, so that each partition of a `__consumer_offsets`
-/// up to that size has one. Kafka's default is 50 partitions.
+/// Made-up group ids with 124 consecutive Java hash codes. Kafka maps a group to a partition of
+/// `__consumer_offsets` by this hash code, so the ids cover all partitions if there are at
+/// most 124. Kafka's default is 50 partitions.
 fn probes() -> impl Iterator<Item = Arc<str>> {
     ('a'..='d')
         .flat_map(|high| ('A'..='_').map(move |low| format!("truemirror-probe-{high}{low}").into()))
@@ -238,7 +244,8 @@ async fn coordinators_of(
     let found = coordinators(cluster, groups, timeout).await;
     let found = found.map_err(IncompleteListing::CoordinatorsUnknown)?;
 
-    // Any other error is about a group id that truemirror may not describe, and would not list.
+    // Only coordinator errors count. Any other error is about a group id that truemirror may not
+    // describe, which a complete listing would omit too.
     if found
         .values()
         .any(|found| found.is_err_and(|code| code.is_coordinator_error()))
@@ -253,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_partition_of_the_offsets_topic_has_a_probe() {
+    fn the_sample_group_ids_hash_to_every_partition_of_consumer_offsets() {
         let hash_code = |id: Arc<str>| {
             id.bytes().fold(0_i32, |hash, byte| {
                 hash.wrapping_mul(31).wrapping_add(byte.into())

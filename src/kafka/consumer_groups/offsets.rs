@@ -157,8 +157,9 @@ pub async fn read_groups(
     Ok(groups)
 }
 
-/// Like [`read_groups`], but a share group on a source gets the offsets from which it can resume on
-/// the destination.
+/// Like [`read_groups`], but on a source cluster, a share group gets the offsets from which it can
+/// resume on the destination. These can be higher than its start offsets, which trail behind what
+/// it has processed.
 ///
 /// # Errors
 /// [`GroupCallError`].
@@ -285,7 +286,7 @@ pub async fn logs(
 }
 
 /// Asks the coordinator of these groups for their committed offsets. A partition with an open
-/// transactional commit has the offset of its last finished commit.
+/// transactional offset commit has the offset of its last completed one.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not respond.
@@ -300,7 +301,7 @@ pub async fn fetch_offsets(
 /// How OffsetFetch treats a group with an open transactional commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OpenCommits {
-    /// The group's result has its finished commits.
+    /// The group's result has the offsets from its completed offset commits.
     Ignore,
     /// The group's result is UNSTABLE_OFFSET_COMMIT.
     Refuse,

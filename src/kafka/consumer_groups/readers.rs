@@ -42,12 +42,15 @@ const NAMED_MEMBERS: usize = 3;
 pub struct ActiveGroup {
     /// Empty for a share group or a streams group.
     pub members: Vec<Member>,
+    /// The topics that are assigned to members.
     pub assigned: BTreeSet<Arc<str>>,
     /// The topics that members subscribe to, including those that do not exist.
     pub subscribed: BTreeSet<Arc<str>>,
+    /// The topics for which the group has committed offsets.
     pub committed: BTreeSet<Arc<str>>,
-    /// The broker's error for this group, which may then read further topics. Kafka denies
-    /// ConsumerGroupDescribe if the caller may not describe one of the group's topics.
+    /// The broker's error for this group. If there is one, the group may read more topics than
+    /// these fields show. For example, Kafka denies ConsumerGroupDescribe if the caller may not
+    /// describe one of the group's topics.
     pub error: Option<ErrorCode>,
 }
 
@@ -96,7 +99,8 @@ pub fn members_in_words(members: &[Member]) -> String {
     abridged(&Vec::from_iter(distinct), NAMED_MEMBERS)
 }
 
-/// Why the readers are unknown, so that any topic may have one. The text includes all causes.
+/// Why truemirror cannot tell which groups read which topics. The caller must then assume that any
+/// topic may have a reader. The text includes all causes.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadersError {
     #[error("no broker is known")]
@@ -148,13 +152,15 @@ pub async fn active_groups(
             }
         }
     }
-    // Members keep reading for a while after their group has lost its coordinator.
+    // Members keep reading for a while after their group has lost its coordinator, but no broker
+    // lists that group. So the result counts only if every coordinator was asked.
     let asked: Vec<_> = leaders.brokers.keys().copied().collect();
     check_coverage(cluster, &asked, &[], timeout).await?;
     Ok(readers)
 }
 
-/// The groups that may have members, by their protocol, because each needs other requests.
+/// The groups that may have members, by their protocol, because each protocol needs different
+/// requests.
 #[derive(Default)]
 struct ByProtocol {
     classic: Vec<Arc<str>>,
@@ -206,7 +212,8 @@ pub async fn readers_at(
             let name: Arc<str> = group.group_id.as_str().into();
             let error = ErrorCode(group.error_code).ok().err();
 
-            // The group of truemirror's own processes owns partitions too, but reads none.
+            // The group that truemirror's own processes form has partitions assigned too, but it
+            // does not consume them.
             let is_of_truemirror = group.protocol_data.as_str() == PROTOCOL;
             if (error.is_some() || !group.members.is_empty()) && !is_of_truemirror {
                 let members = group

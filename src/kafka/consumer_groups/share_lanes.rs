@@ -79,8 +79,10 @@ struct Coordinator<'c> {
 }
 
 impl Coordinator<'_> {
-    /// On a source, returns the positions to sync. On a destination, returns the start offsets,
-    /// because only those are set there. `None` without a response.
+    /// Reads the offsets of `groups` on the connection for `lane`. On a source, returns the offset
+    /// up to which each group has processed all records, which can be higher than its start offset.
+    /// On a destination, returns the start offsets, because those are what truemirror sets there.
+    /// `None` without a response.
     async fn read(
         &self,
         lane: PoolLane,
@@ -105,6 +107,7 @@ impl Coordinator<'_> {
         }
     }
 
+    /// Finds the group that made a read of all `groups` fail, by asking for one group at a time.
     async fn first_slow_group(&self, groups: &[Arc<str>]) -> Option<Arc<str>> {
         if let [only] = groups {
             return Some(Arc::clone(only));

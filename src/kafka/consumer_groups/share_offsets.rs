@@ -67,7 +67,7 @@ pub(super) fn as_committed_offsets<T>(
     groups.collect()
 }
 
-/// Asks the coordinator of these share groups for their states.
+/// Asks the coordinator of these share groups for their start offset and lag in each partition.
 pub(super) async fn describe_shares(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -85,8 +85,9 @@ pub(super) async fn describe_shares(
     Ok(by_group)
 }
 
-/// Each group has a request of its own. Kafka 4.4 often takes 2 s for a request with several
-/// groups, and milliseconds for a single group.
+/// Describes the offsets of these share groups in all their topics. Each group has a request of its
+/// own, because Kafka 4.4 often takes 2 s for a request with several groups, and milliseconds for a
+/// single group.
 async fn describe_all_topics(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -135,8 +136,9 @@ pub async fn share_group_topics(
 }
 
 fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
-    // Each partition has its own share coordinator. A temporarily unavailable offset must not be
-    // mistaken for a missing one.
+    // Each partition has its own share coordinator, so a single partition can be temporarily
+    // unavailable. The whole group then fails, so that the partition is not mistaken for one
+    // without an offset.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let mut codes = partitions.map(|partition| partition.error_code);
     let is_retriable = |code: &ErrorCode| {
@@ -150,7 +152,7 @@ fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
     for topic in topics {
         for partition in topic.partitions {
             if partition.error_code.is_none() && partition.start_offset >= 0 {
-                // A lag of -1 is unknown. A lower one means that the log has lost records.
+                // A lag of -1 means unknown. A lower one means that the log has lost records.
                 let state = ShareState {
                     start_offset: partition.start_offset,
                     lag: (partition.lag >= 0).then_some(partition.lag),

@@ -74,11 +74,12 @@ fn readings(
         let is_known = leaders.partition(&partition).is_some();
         let high_watermark = match high_watermarks.get(&partition) {
             Some(Ok([end])) => Some(*end),
-            // The cluster need not know the leaders of a topic that is not mirrored.
+            // The client caches only the leaders of mirrored topics. For any other topic, a missing
+            // leader is not an error.
             Some(Err(EndsError::NoLeader(_))) if !is_known => None,
             None => None,
-            // Fail the group until a later reading, so that its position does not fall back to its
-            // start offset.
+            // Without the high watermark, the group's position could fall back to its start offset.
+            // So the group has an error until a later reading succeeds.
             Some(Err(_)) => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
         };
         let reading = ShareReading {

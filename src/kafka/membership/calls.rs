@@ -115,9 +115,9 @@ impl Calls {
     }
 
     /// How long the coordinator waits for members to join and to sync. A live member learns of a
-    /// rebalance within a heartbeat interval and joins at once. A dead member is removed at the end
-    /// of its session, which is before the end of this time. So no old claims of a dead member
-    /// remain in the group.
+    /// rebalance within a heartbeat interval and joins at once. This time is longer than the
+    /// session timeout, so a dead member is removed before the rebalance ends. Otherwise its last
+    /// JoinGroup would stay in the group, and would still list partitions as its own.
     fn rebalance_timeout(&self) -> Duration {
         self.session_timeout * 2
     }
@@ -194,7 +194,7 @@ impl Calls {
         Ok((sent, response.error_code))
     }
 
-    /// Queues a JoinGroup with our identity and the partitions that we claim.
+    /// Queues a JoinGroup with our identity and the partitions that this member still owns.
     pub(super) fn join(
         &self,
         connection: &Connection,
@@ -274,6 +274,7 @@ impl Calls {
 
 /// The data that a member sends in its JoinGroup request.
 pub(super) struct JoinData<'a> {
+    /// The partitions that this member owns, or has not finished giving up.
     pub(super) owned: &'a BTreeSet<TopicPartition>,
     pub(super) generation: i32,
     pub(super) user_data: Bytes,

@@ -19,8 +19,9 @@ use super::holdings::Continuity;
 use super::{GroupError, GroupMember, until};
 use crate::network::connection::{Connection, Pending};
 
-/// The time between heartbeats while partitions move. Members learn from heartbeats that the next
-/// generation has begun, and until then the moving partitions have no owner.
+/// The time between heartbeats while partitions move from one member to another. It is short,
+/// because members learn from heartbeats that the next generation has begun, and until then the
+/// moving partitions have no owner.
 pub(super) const MOVING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The number of consecutive failures before a warning is logged: about two seconds.
@@ -54,8 +55,8 @@ impl GroupMember {
             return Err(error);
         };
 
-        // The member stays in the group. Only the coordinator is missing, and the same generation
-        // continues on the next one.
+        // The member stays in the group. Only the coordinator is unavailable, and the same
+        // generation continues on the broker that takes over as coordinator.
         self.calls.forget_coordinator();
         self.note_failure(&error);
         self.pause(self.failures).await;

@@ -19,7 +19,9 @@ pub struct DescribedMember {
     pub identity: Identity,
     /// The address from which it connects to the broker.
     pub host: String,
+    /// The mirrors that it can run. `None` if its version does not report them.
     pub offer: Option<Offer>,
+    /// Where its status page is.
     pub page: Option<MemberPage>,
 }
 

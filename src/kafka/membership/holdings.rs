@@ -1,7 +1,8 @@
 //! Tracks which partitions this process owns in the Kafka group of truemirror processes
-//! (*sidecars*), and which ones it must release after a rebalance. `OwnedPartitions` is the group member's
-//! own record. The tasks that do the mirroring watch it as a `Membership` through a `GroupHandle`,
-//! and use the same handle to report that they have released a partition.
+//! (*sidecars*), and which ones it must *release* after a rebalance, by ending its work on them.
+//! The group member keeps this in `OwnedPartitions`. The tasks that do the mirroring watch it as a
+//! `Membership` through a `GroupHandle`, and use the same handle to report that they have released
+//! a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -60,10 +61,10 @@ impl Identity {
 
 /// The partitions that the group assigns to this member.
 ///
-/// The process must *immediately* stop working on a partition that is in none of the three sets,
-/// because another member may already own it. It must finish its work on the partitions in
-/// `revoking`, and then report them with [`GroupHandle::given_up`]. No other member starts on them
-/// before that.
+/// The process must *immediately* stop working on a partition that is not in `mirror`, `state` or
+/// `revoking`, because another member may already own it. It must complete its work on the
+/// partitions in `revoking`, and then report them with [`GroupHandle::given_up`]. No other member
+/// starts on them before that.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// A version number within this process, which increases with every change.
@@ -72,9 +73,9 @@ pub struct Membership {
     pub generation: i32,
     /// True if this member computes the assignment.
     pub leads: bool,
-    /// The mirror partitions that this member owns.
+    /// The partitions of mirrored topics that this member owns, and therefore copies.
     pub mirror: BTreeSet<TopicPartition>,
-    /// The partitions of the state topic that this member owns.
+    /// The partitions of truemirror's internal state topic that this member owns.
     pub state: BTreeSet<i32>,
     /// Partitions of either kind that are moving to another member and have not been released yet.
     pub revoking: BTreeSet<TopicPartition>,
@@ -98,9 +99,10 @@ pub(super) struct Mailbox {
     pub(super) reconfigured: Notify,
     /// The *offer* of this process: the mirrors that it can run.
     offer: Mutex<Option<Arc<Offer>>>,
-    /// This process's report on its network connectivity.
+    /// This process's connectivity report: what it cannot reach, and which work it therefore leaves
+    /// to other members.
     pub(super) paths: watch::Sender<Paths>,
-    /// The offers of all members in the last generation, without topics.
+    /// The offers of all members in the last generation, without their lists of topics.
     pub(super) offers: watch::Sender<Arc<Offers>>,
     /// Wakes the member when the offer has changed.
     pub(super) offered: Notify,
@@ -158,7 +160,8 @@ impl GroupHandle {
         self.membership.clone()
     }
 
-    /// The lease of this process.
+    /// The lease of this process, which limits how long it may act as the owner of its partitions
+    /// after its last successful heartbeat.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
@@ -202,7 +205,7 @@ impl GroupHandle {
         self.mailbox.paths.subscribe()
     }
 
-    /// The offers of all members, without topics.
+    /// Returns, for each member, the mirrors that it can run, without their lists of topics.
     #[doc(hidden)]
     pub fn offers(&self) -> Arc<Offers> {
         Arc::clone(&self.mailbox.offers.borrow())
@@ -215,12 +218,12 @@ impl GroupHandle {
         self.mailbox.unowned.load(Ordering::Relaxed)
     }
 
-    /// True while this process may decide about a partition: it owns the partition or has not
-    /// released it yet, and the lease has not ended. For a partition of the state topic, `tp` has
-    /// the name [`STATE_TOPIC`].
+    /// True while this process may act as the owner of a partition: it owns the partition or has
+    /// not released it yet, and the lease has not ended. For a partition of the state topic, `tp`
+    /// has the name [`STATE_TOPIC`].
     pub fn may_decide(&self, tp: &TopicPartition) -> bool {
-        // The lease is checked first: after a missed generation it opens only when the new
-        // membership is published.
+        // The lease is checked first. After a missed generation it becomes valid again only once
+        // the new membership is published, so the membership that is read next cannot be outdated.
         if !self.lease.may_decide() {
             return false;
         }
@@ -276,7 +279,7 @@ impl GroupHandle {
         (published, handle)
     }
 
-    /// Ends the session, or starts a new one.
+    /// Ends the lease as if the session had expired, or starts a new one if `is_there`.
     pub fn set_contact(&self, is_there: bool) {
         if is_there {
             self.lease.open(super::lease::boot_time());
@@ -413,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_partition_is_claimed_until_it_is_released() {
+    fn a_member_reports_a_revoked_partition_as_owned_until_its_work_on_it_has_ended() {
         let (mut holdings, handle) = handle();
         holdings.assign(tps(&[1, 2, 3]), Continuity::Unbroken);
         holdings.publish(|m| m.generation = 1);
@@ -457,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn state_and_mirror_partitions_are_listed_separately_and_can_be_force_released() {
+    fn state_topic_and_mirrored_partitions_are_listed_separately_and_can_be_revoked_by_force() {
         let (mut holdings, handle) = handle();
         let mut mixed = tps(&[1]);
         mixed.insert(TopicPartition::new(STATE_TOPIC, 7));

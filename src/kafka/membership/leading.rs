@@ -28,9 +28,9 @@ pub(super) struct LeaderState {
     /// The fingerprint of the latest work for which the current assignment is still right. 0 if it
     /// is unknown.
     pub(super) work_fingerprint: u64,
-    /// The assignment that this process computed; `None` if an older process computed it. A static
-    /// member that leads stays the leader after a restart, and the coordinator tells it to leave
-    /// the assignment alone (KIP-814).
+    /// The assignment that this process computed; `None` if it was computed before the process
+    /// restarted. A static member that leads stays the leader after a restart, and the coordinator
+    /// tells it to leave the assignment alone (KIP-814).
     plan: Option<Plan>,
 }
 
@@ -103,7 +103,8 @@ fn fingerprint(work: &[Work]) -> u64 {
     assign::fingerprint(work).max(1)
 }
 
-/// The offer with its state topic converted to the name that is used inside this process.
+/// Returns the offer with the configured name of its state topic replaced by the fixed name that
+/// this process uses internally (see `StateTopicName`).
 fn with_inner_name(offer: Offer, names: &StateTopicName) -> Offer {
     Offer {
         state_topic: names.swapped(&offer.state_topic),
@@ -138,11 +139,12 @@ struct Joined {
     member_id: Arc<str>,
     data: MemberData,
     member: Member,
+    /// Its report on what it cannot reach over the network.
     reports: Reports,
 }
 
 /// Reads the subscription of a member when `generation` begins. A member with an unreadable
-/// subscription counts as one without a broker and without partitions.
+/// subscription counts as one that runs alongside no broker and owns no partitions.
 fn read_subscription(
     joined: &JoinGroupResponseMember,
     generation: i32,
@@ -165,7 +167,8 @@ fn read_subscription(
     let reports = paths::decode::<MemberData>(subscription.user_data.clone());
     let data = subscription.user_data.and_then(|data| decode(data).ok());
     let mut data: MemberData = data.unwrap_or_default();
-    // The coordinator makes sure that these ids are unique.
+    // Use the id that the group coordinator reports, because it makes sure that these ids are
+    // unique.
     data.sidecar_id = Arc::clone(id);
 
     let member = Member {
@@ -271,7 +274,7 @@ fn encode_assignments(
 
     let mut member_data: Vec<_> = members.iter().map(|joined| joined.data.clone()).collect();
     member_data.sort_by(|a, b| a.sidecar_id.cmp(&b.sidecar_id));
-    // Only the leader needs the topics.
+    // Only the leader needs the topics in the offers, so they are not sent back to the members.
     for mirror in member_data.iter_mut().flat_map(|data| &mut data.mirrors) {
         mirror.topics = None;
     }
@@ -319,8 +322,9 @@ fn decide(
         return assignment;
     }
 
-    // If a restarted process does not get a partition back, no process works on this partition. So
-    // its claim is dropped, and the new owner need not wait.
+    // A restarted process is not really working on the partitions that `update_old_claims` has
+    // added to its claims. So its claim on each one that it does not get back is dropped, and the
+    // new owner need not wait a generation for the release.
     for Joined { member, .. } in members.iter_mut() {
         if let Some(earlier) = restarted.get(&member.id) {
             let target = assignment.target.get(&member.id).into_iter().flatten();
@@ -330,8 +334,9 @@ fn decide(
     share(&claims(members), work)
 }
 
-/// If the claims of a member are older than the last assignment, adds the partitions that this
-/// assignment gave to the member. Returns these partitions for each restarted process.
+/// Brings claims up to date that are older than the last assignment, by adding the partitions that
+/// this assignment gave to the member. Returns these partitions for each member whose process has
+/// restarted.
 fn update_old_claims(
     members: &mut [Joined],
     last_plan: &Plan,
@@ -349,8 +354,9 @@ fn update_old_claims(
             // A new process owns nothing yet, and should get the partitions of its predecessor.
             restarted.insert(Arc::clone(&member.id), given.iter().cloned().collect());
         }
-        // Otherwise the member has not joined this time, and the coordinator repeats its old
-        // claims. It owns the partitions of the last assignment until the coordinator removes it.
+        // A member that has not restarted has old claims because it has not joined this time, so
+        // the coordinator repeats its previous subscription. It owns the partitions of the last
+        // assignment until the coordinator removes it.
         member.generation = last_plan.generation;
         member.owned.extend(given.iter().cloned());
     }
@@ -477,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_takes_two_generations_and_its_owner_is_marked_as_awaited() {
+    fn moving_a_partition_takes_two_generations_and_the_old_owner_is_told_to_rejoin() {
         let (first, out) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
         assert_eq!(given(&out), [(vec![0, 1, 2, 3], false)]);
         let both = [joins("a", 1, &[0, 1, 2, 3]), joins("b", -1, &[])];
@@ -557,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_from_a_future_generation_loses_against_any_other_claim() {
+    fn partition_ownership_from_a_future_generation_loses_against_any_other_member() {
         let both = [joins("a", 50, &[0, 1, 2]), joins("b", 2, &[0, 1])];
         let (_, out) = lead(3, &both, &work(3), None).unwrap();
         let shares = given(&out);
@@ -569,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_rebalances_only_if_new_work_changes_the_target_assignment() {
+    fn the_leader_rebalances_only_if_changed_partitions_need_a_different_assignment() {
         let (mut leading, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
         assert!(!leading.needs_new_assignment(&work(4).unwrap(), None));
         let mut elsewhere = work(4).unwrap().to_vec();

@@ -14,7 +14,7 @@ pub fn boot_time() -> Duration {
     host::boot_time()
 }
 
-/// The member has had no contact, or its membership has ended.
+/// The value of `Lease::contact` if the member has had no contact yet, or its membership has ended.
 const CLOSED: u64 = 0;
 
 /// The permission to make decisions as an owner. It lasts for two thirds of the session timeout,
@@ -40,8 +40,9 @@ impl Lease {
         }
     }
 
-    /// True while this process may make decisions: fill offsets, trim logs, stop mirroring or
-    /// change states. Check it right before each such action. Plain appends continue for a while
+    /// True while this process may make decisions about its partitions: write placeholders at
+    /// offsets that have no source record, delete records from a log, stop mirroring or change a
+    /// stored state. Check it right before each such action. Plain appends continue for a while
     /// without the lease, because their sequence numbers make that safe.
     pub fn may_decide(&self) -> bool {
         !self.remaining().is_zero()

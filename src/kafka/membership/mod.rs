@@ -14,12 +14,14 @@
 //! - **Joining revokes nothing.** A member keeps working while it joins. Its heartbeats use their
 //!   own connection, because a rebalance may last as long as the session of a dead member.
 //! - **A move takes two generations.** In the first, the owner loses the partition and no member
-//!   gets it. When the owner has released it and rejoined, the new owner gets it.
+//!   gets it. When the owner has *released* it (ended its work on it) and rejoined, the new owner
+//!   gets it.
 //! - **A restart keeps the membership.** A process that joins with the ID of another one takes over
 //!   its partitions without a rebalance. So an ordinary shutdown sends no LeaveGroup. If the other
 //!   process is still alive, it is fenced (FENCED_INSTANCE_ID), but it learns this only from its
 //!   next heartbeat, at most a third of the session later. Two live processes with the same ID are
-//!   an operator's mistake: the second does not join while the first responds on its listener.
+//!   an operator's mistake: the second does not join while the first responds at its advertised
+//!   address.
 //! - **Assignments follow partition leaders.** One member leads the group and computes the
 //!   assignment ([`truemirror_domain::assign`]). It rejoins when partitions or their leaders have
 //!   changed so that another assignment is better. After a restart it is still the leader, and the
@@ -96,10 +98,12 @@ pub struct GroupMember {
     /// When revoked partitions count as released, even if their work has not ended.
     give_up_by: Option<Instant>,
     heartbeat_due: Instant,
-    /// Until this time the next generation may begin at any moment.
+    /// Set while partitions are moving between members. Until this time the next generation may
+    /// begin at any moment, so heartbeats are more frequent.
     moving_until: Option<Instant>,
     /// `None` unless this member leads the group.
     leading: Option<LeaderState>,
+    /// Which mirrors this member and the others have announced that they can run.
     offering: Offering,
     /// When the leader next checks whether the assignment still fits the work.
     work_check_due: Option<Instant>,
@@ -250,7 +254,8 @@ impl GroupMember {
                     let version = connection.version_of::<JoinGroupRequest>();
                     let names_leader = version.is_ok_and(|version| version >= NAMES_LEADER);
                     // An older coordinator does not tell a restarted member that it leads. So a
-                    // member with a new id joins once more, which changes nothing for the others.
+                    // member that has just received a new id joins once more to find out. If it
+                    // does not lead, this changes nothing for the others.
                     if !is_new || names_leader || response.leader == response.member_id {
                         return Ok((connection, response));
                     }
@@ -301,8 +306,8 @@ impl GroupMember {
             check_spacing(assignment.members.len(), assignment.partitions.len());
         self.schedule_work_check();
 
-        // The new membership is published before the lease opens, so that no decision uses the old
-        // one.
+        // The new membership is published before the lease becomes valid, so that no task acts on
+        // the partitions of the old one.
         self.apply_assignment(generation, assignment);
         self.lease.open(sent);
         Ok(())
@@ -371,7 +376,8 @@ impl GroupMember {
         self.generation = generation;
         self.continuity = Continuity::Unbroken;
 
-        // The time to release partitions runs from the first generation that revoked one.
+        // The deadline for releasing partitions starts with the first generation that revoked one.
+        // Later generations do not extend it.
         let giving_up = self.holdings.is_giving_up();
         if !giving_up {
             self.give_up_by = None;
@@ -430,7 +436,7 @@ impl GroupMember {
         }
     }
 
-    /// Releases all partitions within the usual time, and leaves the group.
+    /// Releases all partitions within `give_up_timeout`, and leaves the group.
     async fn leave(&mut self) {
         self.holdings
             .assign(Default::default(), Continuity::Unbroken);

@@ -19,10 +19,10 @@ use super::GroupMember;
 /// The offers in the group, as far as this member knows them.
 #[derive(Debug, Default)]
 pub(super) struct Offering {
-    /// The offers of the last generation, without topics.
+    /// The offers of the last generation, without their lists of topics.
     group: Offers,
-    /// True if a member of the last generation runs alongside a broker, so that partition leaders
-    /// matter.
+    /// True if a member of the last generation runs alongside a broker. The assignment then depends
+    /// on which broker leads each partition, so offers must include the leaders.
     needs_leaders: bool,
     /// The offer in our last JoinGroup.
     sent: Option<Offer>,
@@ -82,7 +82,8 @@ fn write_offer(offer: &Offer, data: &mut MemberData) {
 }
 
 impl GroupMember {
-    /// Tells the group where the status page is, so that the other site of a pair can link to it.
+    /// Sets the address of this process's status page, which goes into its member metadata. The
+    /// truemirror processes at the other cluster read it there to link to the page.
     #[doc(hidden)]
     pub fn set_page(&mut self, page: MemberPage) {
         self.offering.page = Some(page);
@@ -95,8 +96,9 @@ impl GroupMember {
         Some(offer.sent(id, &known.group, known.needs_leaders))
     }
 
-    /// A restarted process adopts the connectivity report that the group has from its predecessor,
-    /// so that its partitions do not move.
+    /// On the first assignment after a start, takes over the connectivity report that the group
+    /// still has from the previous process with our ID. The assignment depends on that report, so
+    /// this keeps the partitions from moving after a restart.
     fn resume_report(&self, group: &Offers) {
         let has_had_assignment = self.generation >= 0;
         if has_had_assignment {

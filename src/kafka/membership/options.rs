@@ -16,8 +16,8 @@ use crate::network::connect::Address;
 use crate::network::connection::UnsupportedVersion;
 use crate::network::dial::Secured;
 
-/// All partitions that need an owner, with their leaders. `None` while they are unknown: then all
-/// members keep their partitions.
+/// All partitions that must be assigned to a member, with their leaders. `None` while they are
+/// unknown: then all members keep their partitions.
 pub type Wanted = Option<Arc<[Work]>>;
 
 /// The options of a group member.
@@ -32,11 +32,12 @@ pub struct GroupOptions {
     /// The coordinator removes a member after this time without a heartbeat. Must lie within the
     /// broker's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
     pub session_timeout: Duration,
-    /// The time to release revoked partitions. After it they count as released.
+    /// How long this process has to end its work on revoked partitions. After that they are handed
+    /// to their new owners anyway.
     pub give_up_timeout: Duration,
     /// The backoff after failed attempts.
     pub backoff: Backoff,
-    /// How connections to the listeners of other members are secured.
+    /// How connections to other members are secured.
     pub peers: Secured,
 }
 
@@ -55,15 +56,17 @@ impl GroupOptions {
     }
 }
 
-/// The configured name of the state topic (`state.topic`). Messages to the group use this name,
-/// because Kafka's tools query the brokers about every topic that a group has. Inside a process,
-/// the topic is always called [`STATE_TOPIC`].
+/// The configured name (`state.topic`) of the topic in which truemirror stores its state. Its
+/// partitions are assigned to members too. Messages to the group use the real name, because Kafka's
+/// tools query the brokers about every topic that a group has. Inside a process, the topic is
+/// always called [`STATE_TOPIC`].
 #[derive(Clone, Debug)]
 pub struct StateTopicName(pub Arc<str>);
 
 impl StateTopicName {
-    /// Converts a name in either direction. The two names are swapped, because another member's
-    /// state topic may have the default name.
+    /// Converts a name in either direction, by exchanging the configured name and the default name.
+    /// A one-way replacement would not do: another member's state topic may really have the default
+    /// name, and must not be confused with ours.
     pub(super) fn swapped(&self, topic: &Arc<str>) -> Arc<str> {
         match &**topic {
             STATE_TOPIC => Arc::clone(&self.0),
@@ -108,7 +111,7 @@ pub enum GroupError {
         group_id: Arc<str>,
         /// The id that both use.
         sidecar_id: Arc<str>,
-        /// Its listener.
+        /// The address at which the other process responds.
         address: Address,
     },
     /// Another process has joined with our ID and replaced us.

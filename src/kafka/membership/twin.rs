@@ -52,7 +52,8 @@ impl GroupMember {
         let response = listener.call(&request, TIMEOUT).await;
         listener.close();
 
-        // A different process may have the port by now. Version 0.1 does not report its group.
+        // An unrelated process may have the port by now, so compare the member ID and the group in
+        // the response. truemirror 0.1 does not report its group.
         let response = response.ok()?;
         let is_twin = response.answering.as_ref() == Some(&own_identity.sidecar_id)
             && response

@@ -40,7 +40,8 @@ pub trait Connect: Send + Sync + 'static {
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>>;
 
-    /// Like `connect`, with a choice that only matters to TCP.
+    /// Like `connect`, but also chooses what happens to unsent bytes on close. Only connectors over
+    /// TCP use that choice.
     #[doc(hidden)]
     fn connect_closing<'a>(
         &'a self,

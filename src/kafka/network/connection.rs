@@ -254,9 +254,10 @@ impl Connection {
             LAST_FOR_CONSUMERS
         };
 
-        // `max_bytes` counts only the records, and a lagging partition uses all of it. If the
-        // surrounding fields did not fit, the whole frame would be copied for its last bytes. No
-        // more than the announced length is ever reserved.
+        // Allow twice `max_bytes` for the response. `max_bytes` counts only the records, and a
+        // lagging partition uses all of it. If the surrounding fields did not fit into the buffer,
+        // it would have to grow, which copies the whole frame. The margin costs nothing, because no
+        // more than the frame's announced length is ever reserved.
         let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
         let expected_bytes = record_bytes.saturating_mul(2);
         self.enqueue_in(

@@ -37,10 +37,11 @@ pub struct Secured {
     /// [`truemirror_config::Security::principal`]; `None` for the default.
     principal: Option<Arc<str>>,
     has_iam: bool,
-    /// The view belongs to a cluster, but the released `ClusterOptions` cannot get another field.
+    /// Translates topic names in requests and responses if the mirror has a topic prefix. It
+    /// belongs in `ClusterOptions`, but that struct is public API and cannot get another field.
     pub(crate) view: Arc<View>,
-    /// Here for the same reason. `None` if the configuration provides no name or file to mention in
-    /// errors.
+    /// The names of the cluster and its files, for error messages. It is here for the same reason
+    /// as `view`. `None` if the configuration provides no name or file to mention.
     pub(crate) label: Option<Arc<Label>>,
     /// True once the cluster has responded to one of the handles that share these settings.
     pub(crate) had_contact: Arc<AtomicBool>,
@@ -82,7 +83,8 @@ impl Secured {
         Self::new(security, whose, limit, Arc::new(|_| {}))
     }
 
-    /// Applies a mirror's topic prefix, for connections to its source.
+    /// Applies the prefix that a mirror adds to topic names, for connections to its source. Callers
+    /// then use the prefixed names, and the connections translate them.
     #[doc(hidden)]
     pub fn with_prefix(self, prefix: &TopicPrefix) -> Self {
         Self {
@@ -184,8 +186,8 @@ impl Secured {
         Ok(connection.with_view(&self.view))
     }
 
-    /// A TLS error may only surface at the first request. It is then reported instead of the lost
-    /// connection.
+    /// Converts the error of the first request on a connection. A TLS error may only surface at
+    /// that request. It is then reported instead of the lost connection.
     fn setup_error(&self, address: &Address, source: RequestError) -> ConnectError {
         if let Some(LostReason::Io(error)) = source.lost_reason()
             && let Some(source) = self.tls.as_ref().and_then(|tls| tls.later(error))

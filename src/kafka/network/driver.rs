@@ -34,8 +34,9 @@ const MAX_THROTTLE: Duration = Duration::from_secs(3600);
 /// The maximum number of bytes of frames that are combined into one write.
 const JOINED_WRITE_BYTES: usize = 256 * 1024;
 
-/// The maximum number of segments in one write. A batch has two. tokio's `write_all_buf` takes only
-/// 64, which splits a request with small batches for many partitions into small writes.
+/// The maximum number of separate buffers (*segments*) in one vectored write. Each record batch
+/// takes two. tokio's `write_all_buf` takes only 64, which splits a request with small batches for
+/// many partitions into small writes.
 const WRITE_SEGMENTS: usize = 512;
 
 /// The free space in the buffer when a read begins.
@@ -330,8 +331,8 @@ async fn read_frame(
         return Err(LostReason::OtherProtocol(other));
     }
 
-    // If no request waits, a short frame is enough: the header already shows that the response is
-    // unexpected.
+    // If no request is waiting, only a short frame is accepted. The response is unexpected anyway,
+    // so a large one is not worth reading.
     let (expected_bytes, max_frame_bytes) = {
         let state = link.state();
         state.waiters.front().map_or((0, READ_BYTES), |waiter| {

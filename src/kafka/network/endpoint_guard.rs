@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static IS_ALLOWED: AtomicBool = AtomicBool::new(!cfg!(any(test, feature = "testing")));
 
-/// Only `main` calls this. A binary that Cargo has built together with the tests inherits their
-/// features, and must still be able to authenticate.
+/// Enables the real endpoints. Only `main` calls this. The call is needed because a binary that
+/// Cargo has built together with the tests inherits their features, and must still be able to
+/// authenticate.
 pub fn allow_real_endpoints() {
     IS_ALLOWED.store(true, Ordering::Relaxed);
 }

@@ -54,8 +54,8 @@ pub struct HttpResponse {
 }
 
 impl HttpClient {
-    /// Trusts the CAs in `ca_file`, or else those of the system. `timeout` is the time limit of a
-    /// request.
+    /// A client that trusts the CAs in `ca_file`, or else those of the system. `whose` names its
+    /// connections in the log. `timeout` is the time limit of a request.
     pub fn new(ca_file: Option<Location>, whose: &str, timeout: Duration) -> Self {
         let tls = ClientTls {
             ca_file,

@@ -31,7 +31,8 @@ impl Label {
     }
 }
 
-/// `None` if another service issues the secret, in which case no local file can be wrong.
+/// Where the password or token that we send to brokers is stored. `None` if another service issues
+/// the secret, in which case no local file can be wrong.
 fn secret_location(sasl: &Sasl) -> Option<String> {
     match sasl {
         Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login) => {

@@ -21,8 +21,9 @@ use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
 use crate::network::errors::is_connection_refused;
 
-/// The longest pause after a refused connection. Such an attempt costs no broker any work, and a
-/// failover needs several of them to conclude that the source is dead.
+/// The longest pause after a refused connection. It is short, because such an attempt costs no
+/// broker any work, and a failover waits for several failed attempts before it concludes that the
+/// source is dead.
 const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 
 /// The purpose of a connection. A broker handles the requests of one connection in order, so a long
@@ -32,27 +33,28 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 pub enum Lane {
     /// Metadata, configs, offsets.
     Control,
-    /// The long polls of one fetcher.
+    /// The long polls of one loop of Fetch requests. Each loop has its own number.
     Fetch(u16),
-    /// Appends of one lane of the data path.
+    /// Produce requests. A broker can have several such connections, each with its own number.
     Produce(u16),
     /// Requests that measure how quickly a broker responds.
     Probe,
-    /// Control records that fill holes, and the related requests for end offsets.
+    /// WriteTxnMarkers requests, whose control records take up the offsets that have no record on
+    /// the source. The related requests for end offsets use it too.
     Markers,
     /// Long series of control records, so that they do not delay short ones.
     ManyMarkers,
-    /// Reads that compare logs.
+    /// Reads that compare the source's log with the destination's.
     Compare,
-    /// Appends to the state topic, and the related requests.
+    /// Appends to the topic in which truemirror stores its state, and the related requests.
     State,
     /// The long poll that follows the state topic.
     StateTail,
-    /// The offsets of groups.
+    /// The offsets of the applications' consumer groups.
     Groups,
-    /// Joining a group, which waits for its other members.
+    /// Joining the group of truemirror's own processes, which waits for its other members.
     Group,
-    /// Heartbeats to the coordinator of a group, even while we join.
+    /// Heartbeats to the coordinator of that group, which must continue while we join.
     Heartbeat,
 }
 
@@ -88,8 +90,11 @@ impl PoolLane {
 /// a TCP reset, which drops unsent bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OverlapLane {
+    /// Produce requests.
     Batches,
+    /// WriteTxnMarkers requests, on one of several numbered connections.
     Markers(u8),
+    /// The related requests for log end offsets.
     LogEnds,
 }
 

@@ -1,7 +1,8 @@
-//! Applies a mirror's topic prefix and start position (`mirror.topics.start`) inside the
-//! connections to its source, by rewriting requests and responses. Each source topic appears under
-//! its name on the destination, and each log appears to start where mirroring starts. So no other
-//! code has to handle two names for a topic, or the records before that start.
+//! Applies two settings of a mirror inside the connections to its source, by rewriting requests and
+//! responses: the prefix that it adds to topic names, and the position at which it starts to mirror
+//! (`mirror.topics.start`). Each source topic appears under its name on the destination, and each
+//! log appears to start where mirroring starts. So no other code has to handle two names for a
+//! topic, or the records before that start.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -13,11 +14,13 @@ use truemirror_wire::schema::Request;
 
 type FirstOffsets = Box<dyn Fn(&TopicPartition) -> i64 + Send + Sync>;
 
-/// All connections to a cluster share its view. The default changes nothing.
+/// The rewriting rules for one cluster, which all its connections share. The default changes
+/// nothing.
 #[derive(Default)]
 pub struct View {
     prefix: TopicPrefix,
-    /// The released `Connection` is unwind safe, and the function only reads.
+    /// Returns the first offset to mirror in a partition. The wrapper keeps `Connection` unwind
+    /// safe, which is part of its public API. That is sound, because the function only reads.
     first_offsets: AssertUnwindSafe<OnceLock<FirstOffsets>>,
 }
 
@@ -39,13 +42,14 @@ impl View {
         &self.prefix
     }
 
-    /// Only the first call has an effect.
+    /// Sets the function that returns the first offset to mirror in each partition. Only the first
+    /// call has an effect.
     pub fn set_first_offsets(&self, first_offsets: FirstOffsets) {
         self.first_offsets.get_or_init(|| first_offsets);
     }
 
-    /// The request for the broker, if it differs from `request`. Without a prefix there is no
-    /// clone.
+    /// Returns `request` with the prefix removed from its topic names, or `None` if it can be sent
+    /// as it is. Without a prefix, nothing is cloned.
     pub(crate) fn translate<R: Request>(&self, request: &R) -> Option<R> {
         if self.prefix.is_empty() {
             return None;

@@ -17,8 +17,9 @@ use crate::offsets::times::{FirstRecord, first_record_since};
 
 const TOPICS_AT_ONCE: usize = 16;
 
-/// The first offset to mirror in each partition. Omits a topic whose leaders do not respond.
-/// Without a `beginning`, the mirror begins now.
+/// Returns the first offset to mirror in each partition. Omits a topic whose leaders do not
+/// respond. `beginning` has the end offsets from when the mirror first started, and no result is
+/// later than those. Without it, the current end offsets are that limit.
 #[truemirror_host::boxed]
 pub async fn first_offsets(
     source: &Cluster,
@@ -27,8 +28,8 @@ pub async fn first_offsets(
     start: Start,
     beginning: Option<&Beginning>,
 ) -> BTreeMap<Arc<str>, OffsetsByPartition> {
-    // Read the end offsets first, so that a record after them is mirrored even if the timestamp
-    // lookup has not seen it.
+    // Read the end offsets before the timestamp lookup. If the lookup finds no record, mirroring
+    // starts at these offsets, so a record that is appended in between is not skipped.
     let mut ends = topic_ends(source, metadata, topics, OffsetKind::LastStable).await;
     if let Some(beginning) = beginning {
         for (topic, ends) in &mut ends {

@@ -116,7 +116,8 @@ impl<'c, const N: usize> LogEnds<'c, N> {
     }
 }
 
-/// The cluster, the lane and the time limit of the requests.
+/// What each request needs: the cluster, which of the connections to a broker to use (`lane`), and
+/// the time limit.
 #[derive(Clone, Copy, Debug)]
 struct Route<'c> {
     cluster: &'c Cluster,

@@ -187,7 +187,8 @@ pub async fn describe_producers(
     Ok(in_requested_order(requested.iter(), results))
 }
 
-/// Raises the log start of each partition to the given offset. Returns the new log starts.
+/// Raises the log start of each partition to the given offset. Returns the new log starts. Each
+/// `Clearance` proves that the deletion has passed truemirror's safety check against data loss.
 pub async fn delete_records(
     connection: &Connection,
     cleared: Vec<(TopicPartition, i64, Clearance)>,
@@ -199,8 +200,9 @@ pub async fn delete_records(
     delete_records_unchecked(connection, &Vec::from_iter(starts), timeout).await
 }
 
-/// Raises the log start of each partition to the given offset, whichever records that removes.
-/// Returns the new log starts. It is public only for the released API.
+/// Raises the log start of each partition to the given offset, without a safety check of which
+/// records that removes. Returns the new log starts. It is public only because it is part of an
+/// already released API.
 ///
 /// # Errors
 /// If the request as a whole has no response.

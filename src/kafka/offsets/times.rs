@@ -158,7 +158,8 @@ impl<'p> Leader<'p> {
         answer_in(response.map_err(LookUpCause::Request)?.topics)
     }
 
-    /// True if it is proven that a look-up of `time` without a result has missed no record.
+    /// Called after a lookup of `time` has found nothing. True if the log certainly has no record
+    /// at or after that time, so that the lookup has not missed one.
     async fn confirms_no_record_since(&self, time: i64) -> Result<bool, LookUpCause> {
         // A broker before Kafka 3.0 does not report the highest timestamp. Its lookup is reliable
         // if no record is below the log start offset.

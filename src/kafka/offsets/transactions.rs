@@ -75,8 +75,8 @@ pub enum TransactionsError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listing {
     Complete,
-    /// We lack Describe on all transactional ids. Coordinators leave out the others without an
-    /// error.
+    /// We lack the permission to describe every transactional id. Coordinators leave out the ids
+    /// that we may not describe, without an error.
     Denied,
     /// The brokers are older than Kafka 3.0, and list none.
     Unsupported,
@@ -143,8 +143,8 @@ async fn pending_markers_at_each(
 }
 
 /// Like [`open_transactions`], but fails unless every coordinator is among the brokers that are
-/// asked. While a cluster starts, the transactions of a coordinator without a leader are in no
-/// response.
+/// asked. While a cluster starts, a partition of `__transaction_state` can have no leader, and then
+/// no broker lists its transactions.
 pub async fn pending_markers(
     cluster: &Cluster,
     timeout: Duration,
@@ -161,7 +161,8 @@ pub async fn pending_markers(
         });
     }
 
-    // The next attempt needs the address of a broker that has just joined.
+    // A broker that has just joined may be missing from the cached metadata. So refresh it after a
+    // failure, for the next attempt.
     let pending = pending_markers_at_each(cluster, &found.brokers, timeout).await;
     pending.inspect_err(|_| cluster.request_refresh())
 }
@@ -174,8 +175,8 @@ pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, Tr
         return Ok(Listing::Unsupported);
     }
 
-    // Only an ACL for all IDs matches this name. Each broker checks the permission before it looks
-    // up the ID.
+    // Test the permission with the ID `*`, which only an ACL for all IDs matches. Any broker will
+    // do, because each checks the permission before it looks up the ID.
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text("*")]);
     let response = connection.call(&request, timeout).await;
     let response = response.map_err(TransactionsError::Request)?;

@@ -1,7 +1,8 @@
-//! An idempotent producer for one partition of the state topic, which appends one small batch at a
-//! time. The decisions come from `AppendMachine` in `domain::append`, a pure state machine that
-//! ensures that each batch lands at the expected offset. This file sends the requests that the
-//! machine asks for. After an unknown outcome, the caller must reread the log.
+//! An idempotent producer for one partition of the state topic, in which truemirror stores its
+//! state. It appends one small batch at a time. The decisions come from `AppendMachine` in
+//! `domain::append`, a pure state machine that ensures that each batch lands at the expected offset
+//! (the *cursor*). This file sends the requests that the machine asks for. After an unknown
+//! outcome, the caller must reread the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,10 +38,10 @@ use crate::offsets::{OffsetKind, describe_producers};
 /// The longest wait for a leader before the next check.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
-/// Since Kafka 4.0, brokers reject timestamps that are more than an hour ahead of their clocks.
-/// After each rejection, the next number of hours in this list is subtracted from the host's time.
-/// After the last, records get no timestamp: brokers always accept that, but soon forget the
-/// producer.
+/// How far to set timestamps back if the clock of this host is ahead. Since Kafka 4.0, brokers
+/// reject timestamps that are more than an hour ahead of their clocks. After each rejection, the
+/// next number of hours in this list is subtracted from the host's time. After the last, records
+/// get no timestamp: brokers always accept that, but soon forget the producer.
 const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
 
 /// Classifies a Produce response. A few codes reject the batch. All other codes, including unknown
@@ -85,7 +86,7 @@ pub enum Standing {
     /// The caller must read the log up to this offset, exclusive, and then report the result
     /// ([`LogAppender::compared`]).
     Compare {
-        /// The destination's log end.
+        /// The log end offset of the partition.
         log_end_offset: i64,
     },
     /// A batch may be appended at this offset.
@@ -121,7 +122,8 @@ pub enum Appended {
 pub enum BrokerTime {
     /// In milliseconds since 1970.
     Known(i64),
-    /// For example, the broker denies control records. Appends can continue.
+    /// The time could not be read, for example because the broker denies control records. Appends
+    /// can continue.
     Unknown,
     /// The control record may or may not be in the log. The caller must reread the log.
     Doubt,
@@ -189,8 +191,9 @@ impl LogAppender {
         }
     }
 
-    /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel
-    /// safe: the next call repeats an interrupted request.
+    /// Sends the requests that the machine asks for, until the caller must read the log, may
+    /// append, or has to learn of a failure. Waits while the partition has no leader. Cancel safe:
+    /// the next call repeats an interrupted request.
     #[truemirror_host::boxed]
     pub async fn settle(&mut self) -> Standing {
         loop {
@@ -225,7 +228,9 @@ impl LogAppender {
                         None => self.machine.read_failed(),
                     }
                 }
-                // The state log has no holes, so the machine never wants fillers here.
+                // The machine is also used for mirrored topics, where it asks for placeholder
+                // records at offsets that have no source record. The state topic skips no offsets,
+                // so it never asks for them here.
                 Effect::SendFillers { .. } => self.machine.filled(FillResponse::Lost),
             };
 
@@ -233,7 +238,8 @@ impl LogAppender {
         }
     }
 
-    /// Reports how the log compares, up to the end that [`Standing::Compare`] gave.
+    /// Called after [`Standing::Compare`], once the caller has read the log up to that offset.
+    /// Reports whether the log contains what the caller expected.
     pub fn compared(&mut self, comparison: Comparison) {
         self.next = self.machine.compared(comparison);
     }
@@ -253,9 +259,9 @@ impl LogAppender {
         self.send(records, Timestamps::OfHost).await
     }
 
-    /// Reads the clock of the leader. Kafka has no request for that, but a broker gives each
-    /// control record its own time, and reports it as the last timestamp of that producer. Call it
-    /// only right after a successful append.
+    /// Reads the clock of the leader. Kafka has no request for that, so this writes a control
+    /// record for `clock_producer`. A broker gives each control record its own time, and reports it
+    /// as the last timestamp of that producer. Call it only right after a successful append.
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn read_broker_clock(&mut self, clock_producer: ProducerId) -> BrokerTime {
@@ -280,7 +286,8 @@ impl LogAppender {
         })
     }
 
-    /// `None` without a response.
+    /// Writes an abort marker for `producer_id`, and returns the broker's error code. `None`
+    /// without a response.
     async fn write_marker(
         &self,
         connection: &Connection,

@@ -35,7 +35,8 @@ use crate::network::errors::{ConnectError, RequestError};
 use crate::offsets::times::{LookUpError, latest_time};
 use crate::records::replica::{Replica, ReplicaError};
 
-/// One scan reads about this much, so that the scans of other replicas get their turn.
+/// One scan reads about this many bytes and then returns, so that it does not delay the scans of
+/// other replicas.
 const SCAN_BYTES: usize = 64 << 20;
 
 /// The largest batch that a scan decompresses.
@@ -52,8 +53,7 @@ pub enum Scan {
     ReadUpTo(i64),
 }
 
-/// Why an observation has no result, so that the caller must try again. The text includes all
-/// causes.
+/// Why a check has no result, so that the caller must try again. The text includes all causes.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanerError {
     /// No broker of the cluster can be reached.
@@ -85,9 +85,9 @@ fn is_permanent_error(error: &AdminError) -> bool {
     error.code().is_some_and(lasts)
 }
 
-/// Why the cleaner might not remove the fillers of a bulk fill from this topic. A `topic_stage`
-/// means that a fill has already begun, in which case truemirror itself has set the policy
-/// `delete`.
+/// Returns a reason why the cleaner might not remove the fillers of a bulk fill from this topic, if
+/// there is one. `cleanup.policy=delete` is such a reason, unless there is a `topic_stage`. That
+/// means that a fill has already begun, so truemirror itself has set this policy temporarily.
 #[truemirror_host::boxed]
 pub async fn blocker(
     destination: &Cluster,
@@ -99,7 +99,8 @@ pub async fn blocker(
     let connection = destination.any(Lane::Control).await;
     let connection = connection.map_err(CleanerError::Connect)?;
 
-    // The policy is read first, because the caller has only just read `topic_stage`.
+    // Read the policy before the slower checks, while `topic_stage` is still fresh. A fill that
+    // began in between would make truemirror's own `delete` look like a blocker.
     let configs = read_topic_configs(&connection, topic, timeout).await?;
     let own = topic_configs(&configs).own;
     if topic_stage.is_none() && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
@@ -132,8 +133,8 @@ pub async fn blocker(
     Ok(None)
 }
 
-/// Why the cleaner of one of these brokers might not remove fillers. A blocker on one broker takes
-/// precedence over an error on another.
+/// Returns a reason why the cleaner of one of these brokers might not remove fillers, if there is
+/// one. Such a reason from one broker takes precedence over an error on another.
 pub async fn broker_blocker(
     destination: &Cluster,
     brokers: &[BrokerId],
@@ -164,7 +165,8 @@ async fn fault_at(
     broker: BrokerId,
     timeout: Duration,
 ) -> Result<Option<String>, CleanerError> {
-    // The initial mirroring of a topic must not wait for a broker that is down.
+    // Report a broker that is down as a reason against a bulk fill, not as an error to retry.
+    // Otherwise the initial mirroring of the topic would wait for that broker.
     if !destination.leaders().brokers.contains_key(&broker) {
         return Ok(Some("cannot run, because the broker is offline".to_owned()));
     }
@@ -199,9 +201,12 @@ pub async fn compaction_lag(
     Ok(compaction_lag_ms(&effective(&configs)))
 }
 
-/// The latest timestamp that a segment with fillers may have. The cleaner skips the active segment
-/// and any segment that is younger than `lag_ms`. So a later record from the source must be new
-/// enough to roll the segment, and so must the control record that is written when mirroring stops.
+/// Returns the latest timestamp that a segment with fillers may have, so that the cleaner can still
+/// remove them. The cleaner skips the active segment, and any segment that is younger than
+/// `lag_ms`. A broker starts a new segment only for a batch with a later timestamp. So the result
+/// is a little earlier than both the source's newest record and `now_ms - lag_ms`. A later record
+/// from the source can then roll the segment, and so can the control record that is written when
+/// mirroring stops.
 #[truemirror_host::boxed]
 pub async fn horizon(
     source: &Cluster,
@@ -285,7 +290,8 @@ pub async fn first_filler(
 
         let (batches, next) = match replica.read(position).await {
             Ok(read) => read,
-            // The next scan hits the error again, but need not repeat the reads before it.
+            // Report the progress instead of the error. The next scan hits the error again, but
+            // need not repeat the reads before it.
             Err(_) if position > range.start => return Ok(Scan::ReadUpTo(position)),
             Err(error) => return Err(CleanerError::Replica(error)),
         };

@@ -26,9 +26,10 @@ pub(crate) struct HeldUpLogins {
 }
 
 impl HeldUpLogins {
-    /// A broker reveals its cluster ID only after authentication, so this one could belong to
-    /// another cluster. Its response still counts as a sign of life, because a failover abandons
-    /// the last records of a source that it considers dead.
+    /// Remembers a stuck or failed attempt, and counts the broker's response as a sign that the
+    /// cluster is alive. A broker reveals its cluster ID only after authentication, so this one
+    /// could belong to another cluster. Counting it is still the safer choice: a failover gives up
+    /// the records that were not yet mirrored from a source that it considers dead.
     pub(super) fn note(&self, login: HeldUpLogin) {
         self.sign_of_life.note(login.answered_at);
         *self.lock() = Some(login);
@@ -38,7 +39,7 @@ impl HeldUpLogins {
         *self.lock() = None;
     }
 
-    /// `None` if an authentication has succeeded since.
+    /// The last stuck or failed attempt. `None` if an authentication has succeeded since.
     pub(crate) fn last(&self) -> Option<HeldUpLogin> {
         self.lock().clone()
     }

@@ -14,7 +14,8 @@ pub(super) use crate::network::http::{HttpClient, HttpResponse, parse_url};
 /// The header of a request whose body is a [`form`].
 pub(super) const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
 
-/// A client for the token endpoint of the connections of `whose`.
+/// A client for a token endpoint. `whose` is the log's name for the connections that need the
+/// tokens.
 pub(super) fn token_client(
     ca_file: Option<Location>,
     whose: &str,

@@ -57,7 +57,7 @@ fn inputs(security: &Security) -> Vec<Input<'_>> {
             }
             TokenOrigin::File(path) => inputs.push(Input::Secret(SecretSource::File(path.clone()))),
             TokenOrigin::Command(words) => inputs.push(Input::Command(words)),
-            // The credentials of a cloud may come from the network.
+            // Cloud credentials are not checked, because they may come from the network.
             TokenOrigin::Cloud(_) => {}
         },
     }
@@ -95,7 +95,8 @@ fn program_fault(program: &str) -> Option<FileError> {
         env::split_paths(&env::var_os("PATH")?).any(|place| is_program(&place.join(program)))
     };
 
-    // The message does not quote the command: written as one word, it can have a secret.
+    // The message does not quote the command. If the whole command line was configured as one
+    // element, it can contain a secret.
     let message = "the first element of oauth_token_command is not an executable program";
     (!is_found).then(|| FileError::of(message))
 }

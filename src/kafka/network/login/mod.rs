@@ -151,8 +151,8 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Takes the settings from the configuration. Reads no file before the first attempt. `timeout`
-    /// is the time limit for a token request.
+    /// Takes the settings from the configuration. Reads no file before the first attempt. `whose`
+    /// names the connections in the log. `timeout` is the time limit for a token request.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
         let password =
             |mechanism, login| Method::Secret(SecretLogin::with_password(mechanism, login));
@@ -208,8 +208,8 @@ impl Login {
         }
 
         // Only one connection at a time tries a secret that no broker has accepted yet, so that a
-        // wrong secret causes only one rejection. After the wait, the previous attempt may have
-        // settled the question.
+        // wrong secret causes only one rejection. Check again after waiting for the lock, because
+        // the previous attempt may have shown that the secret is right or wrong.
         let mut first_login = None;
         if !self.refusals().is_accepted(&key) {
             first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
@@ -352,7 +352,8 @@ impl Login {
         };
         let response = match connection.call_for_login(&request, timeout).await {
             Ok(response) => response,
-            // A truemirror listener that requires no authentication does not support SaslHandshake.
+            // The peer may be another truemirror process. If that requires no authentication, it
+            // does not support SaslHandshake.
             Err(RequestError::UnsupportedVersion(_)) => return Err(LoginError::NotAsked),
             Err(error) => return Err(LoginError::Request(error)),
         };

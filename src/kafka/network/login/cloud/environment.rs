@@ -16,7 +16,8 @@ use crate::network::errors::TokenError;
 /// The size limit for a file with profiles, a key or a token.
 const LARGEST_FILE_BYTES: u64 = 1024 * 1024;
 
-/// `NAME_MAX`. Tokens and encoded keys are longer.
+/// The longest possible file name (`NAME_MAX`). Tokens and encoded keys are longer, which tells
+/// them apart from paths.
 const LONGEST_FILE_NAME: usize = 255;
 
 /// The variables and addresses for cloud authentication.

@@ -104,8 +104,8 @@ fn unsigned(header: &Value, claims: &Value) -> String {
     parts.join(".")
 }
 
-/// The file that the variable names, else that of `gcloud auth application-default login` if it
-/// exists.
+/// Finds the credentials file: the one that `GOOGLE_APPLICATION_CREDENTIALS` names, or else that of
+/// `gcloud auth application-default login` if it exists.
 async fn credentials_file(environment: &Environment) -> Result<Option<PathBuf>, TokenError> {
     let named = environment.secret_file("GOOGLE_APPLICATION_CREDENTIALS");
     if let Some(path) = named.map_err(TokenError::Cloud)? {
@@ -123,7 +123,7 @@ async fn from_file(
     now: u64,
 ) -> Result<Access, TokenError> {
     let text = read_file(path).await?;
-    // The parser's error can quote a secret.
+    // The parser's error is dropped, because it can quote a secret.
     let file: CredentialsFile = serde_json::from_str(text.expose())
         .map_err(|_| TokenError::Cloud("it is not a JSON credentials file".to_owned()))?;
     let private_key = Secret::from(file.private_key);

@@ -25,7 +25,7 @@ pub(in crate::network::login) fn http() -> HttpClient {
     HttpClient::new(None, "tests", Duration::from_secs(300))
 }
 
-/// These variables. Each endpoint is a path below `url`.
+/// An environment with only these variables, in which each endpoint is a path below `url`.
 pub(super) fn environment(url: &str, variables: &[(&str, &str)]) -> Environment {
     let variables = variables
         .iter()
@@ -44,7 +44,7 @@ pub(super) fn environment(url: &str, variables: &[(&str, &str)]) -> Environment 
     }
 }
 
-/// Dropping it closes the port.
+/// The HTTP server, which keeps the requests that it has received. Dropping it closes the port.
 pub(in crate::network::login) struct Mock {
     pub(in crate::network::login) url: String,
     requests: Arc<Mutex<Vec<String>>>,

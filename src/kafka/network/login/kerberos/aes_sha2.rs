@@ -51,7 +51,8 @@ impl AesSha2 {
         let (cipher, mac) = message.split_at_checked(length)?;
         let expected = self.mac(key, usage, FOR_INTEGRITY, &[ZERO_IV, cipher].concat());
 
-        // ring compares in constant time, but only whole HMACs, and ours is truncated.
+        // Compare the two MACs in constant time. ring does that only for whole HMACs, and ours is
+        // truncated, so this compares an HMAC of each.
         let comparing = hmac::Key::new(self.hash(), key);
         hmac::verify(&comparing, mac, hmac::sign(&comparing, &expected).as_ref()).ok()?;
 

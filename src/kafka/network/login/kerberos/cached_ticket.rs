@@ -85,8 +85,9 @@ impl CachedTicket {
         self.last_failure = Some(Failure { reason, pause_end });
     }
 
-    /// A ticket is renewed after half of its lifetime, so that authentication survives a short
-    /// outage of the KDC.
+    /// True if the KDC should be asked now: the ticket is missing or due for renewal, and no pause
+    /// after a failure is running. A ticket is renewed after half of its lifetime, so that
+    /// authentication survives a short outage of the KDC.
     pub(super) fn needs_request(&self, now: Instant) -> bool {
         let is_fresh = self
             .issued

@@ -17,7 +17,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Uses blocking file I/O.
+    /// Reads `krb5.conf` and the keys of `principal`, and checks that its realm has a KDC. Uses
+    /// blocking file I/O.
     pub(super) fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
         let conf = Krb5Conf::from_process_env();
 
@@ -64,7 +65,9 @@ impl Credentials {
         ))
     }
 
-    /// `kerberos_kdcs` replaces all KDCs that `krb5.conf` has for our realm.
+    /// The primary KDCs of our realm, which know a new key first. There are none if truemirror's
+    /// setting `kerberos_kdcs` is set, because it replaces all KDCs that `krb5.conf` has for our
+    /// realm.
     pub(super) fn primary_kdcs(&self) -> Vec<String> {
         if !self.settings.kdcs.is_empty() {
             return Vec::new();
@@ -73,7 +76,8 @@ impl Credentials {
     }
 
     /// The realms that may have the principal of a broker, in the order in which they are asked.
-    /// Without an entry in `[domain_realm]`, MIT asks our realm, and Java the default realm.
+    /// Without an entry in `[domain_realm]`, MIT Kerberos asks our realm, and Java asks the default
+    /// realm, so both are tried.
     pub(super) fn realms_of(&self, host: &str) -> Vec<&str> {
         let ours = self.account.realm.as_str();
         let mut realms = match self.conf.realm_of_host(host) {
@@ -87,8 +91,8 @@ impl Credentials {
     /// The encryption types that a request offers, in order of preference. Fails if `krb5.conf`
     /// allows none that is usable.
     pub(super) fn key_types(&self, request: KdcRequest) -> Result<Vec<KeyType>, String> {
-        // The keytab has its newest keys first. A type that has no key there can still be used for
-        // a session key.
+        // Order the types like the keys of the keytab, which has its newest keys first. A type that
+        // has no key there comes last, because it can still be used for a session key.
         let keys = &self.account.keys;
         let place = |kind: &KeyType| {
             keys.iter()

@@ -11,10 +11,12 @@ const PERMITTED: &str = "permitted_enctypes";
 pub(super) enum KdcRequest {
     /// For the ticket-granting ticket, with a key of the keytab.
     Initial,
+    /// For the ticket of a service, with the ticket-granting ticket.
     Service,
 }
 
-/// A list of `[libdefaults]`, without the types that truemirror does not support.
+/// One `*_enctypes` setting of `[libdefaults]`, without the types that truemirror does not support.
+/// `key` is the name of the setting.
 pub(super) struct Enctypes {
     pub(super) key: &'static str,
     /// The preferred type comes first.
@@ -22,8 +24,8 @@ pub(super) struct Enctypes {
 }
 
 impl Enctypes {
-    /// `None` if the files set no limit. As in MIT and Java, `permitted_enctypes` is the default of
-    /// the other two keys.
+    /// Reads the types that this kind of request may offer. `None` if the files set no limit. As in
+    /// MIT Kerberos and Java, `permitted_enctypes` is the default of the other two keys.
     pub(super) fn of(conf: &Krb5Conf, request: KdcRequest) -> Option<Self> {
         let own_key = match request {
             KdcRequest::Initial => "default_tkt_enctypes",
@@ -37,7 +39,8 @@ impl Enctypes {
         };
         let mut list = read(own_key).or_else(|| read(PERMITTED))?;
 
-        // A broker with the same file rejects a session key that is not permitted.
+        // Prefer the permitted types, because a broker with the same file rejects a session key of
+        // any other type.
         if let Some(permitted) = read(PERMITTED) {
             list.types
                 .sort_by_key(|kind| !permitted.types.contains(kind));
@@ -46,7 +49,8 @@ impl Enctypes {
     }
 }
 
-/// A name with a leading minus removes types that earlier names have added.
+/// Converts a list of names to encryption types. A name with a leading minus removes types that
+/// earlier names have added.
 fn parse(names: &[&str]) -> Vec<KeyType> {
     let mut types = Vec::new();
     for word in names {
@@ -65,7 +69,8 @@ fn parse(names: &[&str]) -> Vec<KeyType> {
     types
 }
 
-/// MIT also accepts short names and families, and Java accepts numbers.
+/// True if `name` stands for this type. Besides the full name, MIT Kerberos accepts short names and
+/// families, and Java accepts numbers.
 fn is_named(kind: KeyType, name: &str) -> bool {
     let short_names: &[&str] = match kind {
         KeyType::Aes256Sha1 => &["aes256-cts", "aes256-sha1"],

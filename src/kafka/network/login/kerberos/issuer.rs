@@ -26,7 +26,8 @@ pub(super) struct Issuer {
     granting: Mutex<BTreeMap<String, GrantingTicket>>,
 }
 
-/// The lock is held during the request, so a wrong key causes only one rejection for all brokers.
+/// A cached ticket-granting ticket. Its lock is held during the request to the KDC, so with a wrong
+/// key the connections to all brokers together cause only one rejection.
 type GrantingTicket = Arc<tokio::sync::Mutex<CachedTicket>>;
 
 /// The requests for the ticket of one service.
@@ -46,7 +47,8 @@ impl Issuer {
         }
     }
 
-    /// Reads the files for each ticket, so that a new keytab needs no restart.
+    /// Obtains a ticket for `service`. Rereads the keytab and `krb5.conf` each time, so that a new
+    /// keytab needs no restart.
     pub(super) async fn ticket_for(&self, service: &str) -> Result<Ticket, NoTicket> {
         let search = Search {
             issuer: self,
@@ -119,8 +121,9 @@ impl Search<'_> {
         let kdcs = self.kdcs(&self.credentials.account.realm)?;
         let (kdc, outcome) = self.authenticate_at(&kdcs).await?;
 
-        // A replica KDC may not have the new key yet. The primary is not asked twice, because it
-        // counts each wrong key.
+        // A replica KDC may not have the new key yet, so a rejection is retried on the primary KDC.
+        // That is skipped if the primary itself has rejected the key, because it counts each wrong
+        // key towards locking the account.
         let primaries = self.credentials.primary_kdcs();
         if outcome.is_err()
             && !primaries.is_empty()
@@ -132,7 +135,8 @@ impl Search<'_> {
         outcome
     }
 
-    /// The KDC that responded, with its ticket or its rejection.
+    /// Requests a ticket-granting ticket from `kdcs`. Returns the KDC that responded, with its
+    /// ticket or its rejection.
     async fn authenticate_at(
         &self,
         kdcs: &[String],
@@ -141,7 +145,8 @@ impl Search<'_> {
         let (name, realm) = (&account.name, &account.realm);
         let explain = |error| explain(error, &messages::granting_service(realm), realm);
 
-        // Trying one key after the other could lock the account, so the KDC names the type.
+        // Trying one key after the other could lock the account, so first ask the KDC which key
+        // types it has for this principal.
         let question = messages::key_type_question(name, realm, &self.terms(KdcRequest::Initial)?)
             .map_err(explain)?;
         let answer = self.ask(kdcs, &question).await?;
@@ -218,7 +223,8 @@ impl Search<'_> {
         };
 
         if !refusal.is_unknown_service() {
-            // The realm may have a new key, under which the ticket-granting ticket is worthless.
+            // The realm may have a new key, with which it cannot decrypt the cached ticket-granting
+            // ticket. Drop that ticket, so that the next attempt gets a new one.
             self.issuer.granting().remove(realm);
             return Err(explain(refusal));
         }

@@ -89,8 +89,8 @@ impl Kdcs {
         }
     }
 
-    /// One name can resolve to the KDCs of all sites, as the name of an Active Directory domain
-    /// does.
+    /// Sends the message to the addresses of `kdc` until one responds. One name can resolve to the
+    /// KDCs of all sites, as the name of an Active Directory domain does.
     async fn ask_addresses(&self, kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
         let addresses = lookup_host(with_port(kdc)).await?;
         let attempts = Vec::from_iter(addresses.map(|address| self.exchange(address, message)));

@@ -13,7 +13,7 @@ pub(super) struct Account {
     /// The principal without its realm.
     pub(super) name: String,
     pub(super) realm: String,
-    /// The newest first, and among those the preferred type.
+    /// The newest key version comes first, and within a version the preferred encryption type.
     pub(super) keys: Vec<Key>,
 }
 
@@ -36,7 +36,7 @@ fn read_entry(mut bytes: &[u8]) -> Option<Entry> {
     let realm = text()?;
     let parts = (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?;
 
-    // The type of the name, and a time.
+    // Skip the name type and the timestamp.
     bytes.split_off(..8)?;
     let short_version = bytes.try_get_u8().ok()?;
     let kind = bytes.try_get_u16().ok()?;

@@ -38,7 +38,7 @@ impl Setting {
 }
 
 impl Krb5Conf {
-    /// Uses blocking file I/O.
+    /// Reads the files that `KRB5_CONFIG` names, or else `/etc/krb5.conf`. Uses blocking file I/O.
     pub(super) fn from_process_env() -> Self {
         let paths = std::env::var("KRB5_CONFIG");
         Self::read(paths.as_deref().unwrap_or("/etc/krb5.conf"))

@@ -408,8 +408,9 @@ pub(super) fn key_type_question(
     }))?)
 }
 
-/// The types of the client's keys at the KDC, as far as the response names them. A ticket in it is
-/// not used, because a service can demand one for which the client has proved its key.
+/// Reads the response to `key_type_question`: the types of the client's keys at the KDC, as far as
+/// it names them. If the response already contains a ticket, that is not used, because a service
+/// can demand a ticket that was obtained with pre-authentication.
 pub(super) fn named_key_types(response: &[u8]) -> Vec<KeyType> {
     if let Ok(reply) = from_bytes::<AsRep>(response) {
         return Vec::from_iter(key_type(&reply.0.enc_part.0.etype.0));
@@ -518,7 +519,7 @@ impl TicketRequest {
 
         let cipher = &reply.enc_part.0.cipher.0.0;
         let plain = self.reply_key.decrypt(self.reply_usage, cipher)?;
-        // MIT sends the tag of a TGS reply in both replies.
+        // Accept either ASN.1 tag, because MIT's KDC uses that of a TGS reply in AS replies too.
         let part = from_bytes::<EncAsRepPart>(&plain)
             .map(|part| part.0)
             .or_else(|_| from_bytes::<EncTgsRepPart>(&plain).map(|part| part.0))?;
@@ -545,8 +546,8 @@ impl TicketRequest {
         })
     }
 
-    /// The service of the reply. `None` for an old reply, and for a service that is neither the
-    /// requested one nor a KDC.
+    /// The service that the reply's ticket is for. `None` if the nonce belongs to another request,
+    /// or if the service is neither the requested one nor a ticket-granting service (a referral).
     fn answered_service(&self, reply: &EncKdcRepPart) -> Option<String> {
         let parts = reply.sname.0.name_string.0.0.iter();
         let service = Vec::from_iter(parts.map(|part| part.0.to_string())).join("/");

@@ -38,7 +38,7 @@ pub(super) const MECHANISM: &str = "GSSAPI";
 
 pub(super) struct Kerberos {
     issuer: Arc<Issuer>,
-    /// By the principal of the broker.
+    /// The cached tickets, by the service principal of each broker.
     services: Mutex<BTreeMap<String, Service>>,
 }
 
@@ -49,8 +49,9 @@ struct Service {
     request: Option<Request>,
 }
 
-/// A request has its own task, so it continues even if the authenticating connection gives up or
-/// does not wait for it. The task then keeps renewing the ticket, until a new request replaces it.
+/// A ticket request to the KDCs. It has its own task, so it continues even if the authenticating
+/// connection gives up or does not wait for it. The task then keeps renewing the ticket, until a
+/// new request replaces it.
 struct Request {
     ended: CancellationToken,
     _task: JoinSet<()>,

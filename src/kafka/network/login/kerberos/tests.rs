@@ -136,7 +136,7 @@ fn the_requests_have_the_bodies_that_the_kdc_accepted() {
 }
 
 #[test]
-fn both_replies_give_a_ticket_with_the_lifetime_of_the_realm() {
+fn the_as_reply_and_the_tgs_reply_each_give_a_ticket_with_the_max_life_of_the_realm() {
     for (request, reply) in exchanges() {
         assert_eq!(request.ticket(&reply).unwrap().lifetime, LIFETIME);
     }

@@ -14,8 +14,8 @@ use super::signer::Credentials;
 use crate::network::http::{host_of, parse_url};
 use crate::network::login::cloud::environment::Environment;
 
-/// The session name is part of the principal, and a broker rejects re-authentication as a different
-/// principal. So it never changes.
+/// The default name of a role session. It is a constant, because the session name is part of the
+/// principal, and a broker rejects re-authentication as a different principal.
 const SESSION_NAME: &str = "truemirror";
 
 /// The credential agents of ECS and EKS, which do not use TLS.
@@ -140,8 +140,8 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
     Ok(Chain::of(name, origin))
 }
 
-/// Follows `source_profile` to a profile with credentials. `None` if the first profile has other
-/// settings only.
+/// Follows `source_profile` from the profile `first` to a profile with credentials, and collects
+/// the roles on the way. `None` if `first` configures neither credentials nor a role.
 fn from_profile(
     first: &str,
     environment: &Environment,

@@ -148,7 +148,7 @@ struct Document {
 }
 
 fn from_json(text: &str) -> Result<Credentials, TokenError> {
-    // The parser's error can quote a secret.
+    // The parser's error is dropped, because it can quote a secret.
     let document: Document = serde_json::from_str(text).map_err(|_| without_keys())?;
     let session_token = document.session_token.filter(|token| !token.is_empty());
     Ok(Credentials {
@@ -163,7 +163,8 @@ fn from_sts_response(response: &HttpResponse) -> Result<Credentials, TokenError>
     let xml = response.text();
     if !response.status.is_success() {
         let words = match (element(xml, "Code"), element(xml, "Message")) {
-            // Other messages can repeat the request with its tokens.
+            // Only the message of AccessDenied is shown. Other messages can repeat the request with
+            // its tokens.
             (Some("AccessDenied"), Some(message)) => format!(" (AccessDenied: {message})"),
             (Some(code), _) => format!(" ({code})"),
             (None, _) => String::new(),

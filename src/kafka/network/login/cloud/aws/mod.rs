@@ -21,8 +21,8 @@ use crate::network::login::http::HttpClient;
 
 const AGENT: &str = concat!("truemirror/", env!("CARGO_PKG_VERSION"));
 
-/// The minimum lifetime of a token. During an outage, EC2 instances return expired credentials that
-/// AWS still accepts.
+/// The minimum lifetime of a token, even if its credentials have expired. During an outage, EC2
+/// instances return expired credentials that AWS still accepts.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(10);
 
 /// A new token and its lifetime.

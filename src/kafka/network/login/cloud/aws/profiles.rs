@@ -17,7 +17,8 @@ impl Profiles {
     /// Parses the texts of both files. A key of `credentials` replaces the same key of `config`.
     pub(super) fn parse(config: &str, credentials: &str) -> Self {
         let mut profiles = Self::default();
-        // This file has other sections too.
+        // In `config`, only `[default]` and `[profile NAME]` are profiles. It has other sections
+        // too.
         profiles.add(config, |header| match header.strip_prefix("profile ") {
             Some(name) => Some(name.trim().trim_matches('"')),
             None => (header == "default").then_some(header),
