@@ -2,8 +2,8 @@
 //! each part that records metrics receives it as an argument.
 //!
 //! Names have the prefix `truemirror_`, base units, and `_total` for counters. A partition looks up
-//! its handles once ([`Metrics::partition`]), and removes its series when it leaves
-//! ([`Metrics::remove_partition`]).
+//! its handles once ([`Metrics::partition`]), and removes its series when this process no longer
+//! mirrors it ([`Metrics::remove_partition`]).
 
 mod partition;
 mod table;
@@ -18,14 +18,15 @@ pub use self::partition::{PartitionMetrics, PartitionNumbers, Value};
 
 const PARTITION_LABELS: [&str; 3] = ["mirror", "topic", "partition"];
 
-/// The outcome of a write to the state topic.
+/// The outcome of a write to the state topic, the internal topic in which truemirror stores the
+/// state of each mirrored partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StateWrite {
-    /// The state topic has it.
+    /// The write is in the state topic.
     Written,
-    /// The coordinator rejected it.
+    /// The truemirror process that writes this part of the state topic rejected it.
     Refused,
-    /// The coordinator did not respond, or the outcome is unknown.
+    /// That process did not respond, or the outcome is unknown.
     Unavailable,
 }
 
@@ -475,7 +476,8 @@ impl Metrics {
         let metrics = Self::registered()?;
         metrics.build_info.with_label_values(&[version]).set(1);
 
-        // A missing outcome must read 0.
+        // Create the series of every outcome now, so that one that has never occurred reads 0
+        // instead of being absent.
         for outcome in StateWrite::ALL {
             metrics.state_writes.with_label_values(&[outcome.label()]);
         }
@@ -487,7 +489,7 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// The response to a scrape.
+    /// Returns all metrics in the Prometheus text format, as the response to a scrape.
     ///
     /// # Errors
     /// A metric cannot be encoded.
@@ -498,7 +500,7 @@ impl Metrics {
         Ok(text)
     }
 
-    /// Sets the numbers of loaded and loading state partitions.
+    /// Sets how many partitions of the state topic are loaded, and how many are still loading.
     pub fn show_state_partitions(&self, total: usize, loaded: usize) {
         let loading = total.saturating_sub(loaded);
         for (state, count) in [("loading", loading), ("loaded", loaded)] {
@@ -590,7 +592,7 @@ mod tests {
     }
 
     #[test]
-    fn state_partitions_and_writes_have_separate_series() {
+    fn state_topic_partitions_and_write_outcomes_have_a_series_per_label() {
         let metrics = Metrics::new("0").unwrap();
         metrics.show_state_partitions(50, 48);
         metrics.count_state_write(StateWrite::Written);

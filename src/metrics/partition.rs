@@ -96,13 +96,14 @@ impl PartitionNumbers {
         self.state.set(i64::from(state.number()));
     }
 
-    /// Records that the records below `offset` were equal at this time, in seconds since 1970.
+    /// Reports that at this time, in seconds since 1970, a comparison found the records below
+    /// `offset` equal on both clusters.
     pub fn verified(&self, offset: i64, seconds: i64) {
         self.verified_offset.set(offset);
         self.verified_timestamp_seconds.set(seconds);
     }
 
-    /// `None` before the first comparison.
+    /// Returns `self` once the partition has been compared with its source, and `None` before that.
     pub(super) fn if_verified(&self) -> Option<&Self> {
         (self.verified_timestamp_seconds.get() > 0).then_some(self)
     }
@@ -186,7 +187,7 @@ impl Metrics {
         self.uncertain.remove_label_values(&labels).ok();
     }
 
-    /// Removes the series of an open transaction.
+    /// Removes the series that shows for how long an open transaction has blocked the partition.
     pub fn no_open_transaction(&self, mirror: &str, partition: &TopicPartition) {
         let labels = [mirror, &partition.topic, &partition.partition.to_string()];
         self.open_transaction_seconds

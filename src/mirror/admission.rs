@@ -10,8 +10,9 @@ pub(crate) enum JobAdmission {
     NoMemory,
 }
 
-/// `running` counts the jobs of the same kind. With `may_exceed_memory`, a job starts even without
-/// free memory. Callers allow that if no other work would ever free memory for it.
+/// Decides whether one more job may start. `running` counts the running jobs of the same kind. With
+/// `may_exceed_memory`, a job starts even without free memory. Callers allow that if no other work
+/// would ever free memory for it.
 pub(crate) fn admit(running: usize, may_exceed_memory: bool, has_room: bool) -> JobAdmission {
     if running >= workers::count() {
         JobAdmission::NoWorker

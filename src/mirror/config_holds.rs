@@ -15,7 +15,8 @@ pub(crate) struct ConfigHolds {
 }
 
 impl ConfigHolds {
-    /// If the queue to `sync` is full, the next partition or the next tick repeats the request.
+    /// Asks `sync` to apply the overrides of a topic, unless that is already pending. If the queue
+    /// to `sync` is full, the topic's next partition or the next timer tick repeats the request.
     pub(crate) fn request(&mut self, topic: &Arc<str>, cx: &Context) {
         if !self.requested.contains(topic) && cx.parts.hold.try_send(Arc::clone(topic)).is_ok() {
             self.requested.insert(Arc::clone(topic));
@@ -26,8 +27,8 @@ impl ConfigHolds {
         self.requested.remove(topic);
     }
 
-    /// Forgets the requests that `sync` has handled, and the requests of stopped topics: `sync`
-    /// drops them when it restores a topic.
+    /// Forgets the requests that `sync` has handled. Also forgets those of topics whose mirroring
+    /// was stopped, because `sync` drops their requests when it restores their original configs.
     pub(crate) fn update(&mut self, topics: &TopicSet) {
         let gate = |topic: &str| topics.topics.get(topic).map(|entry| &entry.gate);
         self.requested.retain(|topic| {

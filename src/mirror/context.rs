@@ -28,10 +28,10 @@ use super::timed_cluster::TimedCluster;
 
 /// The configuration of one mirror, and its connections to other parts of the process.
 pub struct MirrorParts {
-    /// The mirror's table in the configuration.
+    /// The mirror's `[[mirror]]` section in the configuration file.
     pub config: config::Mirror,
-    /// The maximum size of the records that the mirror holds. It shrinks when there are more
-    /// mirrors.
+    /// The maximum size of the records that the mirror keeps in memory. It shrinks when there are
+    /// more mirrors.
     pub memory_bytes: Arc<AtomicUsize>,
     /// How copies are compared with the source.
     pub verify: config::Verify,
@@ -43,13 +43,15 @@ pub struct MirrorParts {
     pub destination: Cluster,
     /// Tracks whether the source is reachable.
     pub source_contact: Arc<Contact>,
-    /// The topics to mirror, as `sync` prepares them.
+    /// The topics to mirror. The `sync` job creates and configures them on the destination, and
+    /// publishes them here.
     pub topics: watch::Receiver<Arc<TopicSet>>,
     /// Asks `sync` to apply the config overrides of a topic.
     pub hold: mpsc::Sender<Arc<str>>,
     /// Publishes the status of the partitions.
     pub status: watch::Sender<Arc<MirrorStatus>>,
-    /// Asks for the observations of the partitions.
+    /// Requests from other tasks for facts that only this mirror knows, such as the lag of its
+    /// partitions in time.
     pub observer_requests: ObserverRequests,
     /// Metrics of the process.
     pub metrics: Metrics,
@@ -57,12 +59,15 @@ pub struct MirrorParts {
     pub wall_clock_ms: fn() -> i64,
     /// The states of the partitions in the state topic.
     pub states: Handle,
-    /// Tells which partitions this process owns.
+    /// The group through which the truemirror processes share partitions. It tells which partitions
+    /// are assigned to this process.
     pub group: GroupHandle,
-    /// How long a stop waits if the destination rejects the fencing record. After this time, a
-    /// former owner that has missed the stop no longer appends.
+    /// Stopping a partition can require a control record that makes brokers reject late appends. If
+    /// the destination rejects that record, the partition waits this long instead. After this time,
+    /// a process that mirrored it earlier and has missed that it was stopped no longer appends.
     pub unfenced_wait: Duration,
-    /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
+    /// Joins the destination cluster as a broker, to lead partitions and skip their empty offsets.
+    /// `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
     /// Ends the mirror.
     pub stop: CancellationToken,
@@ -76,7 +81,8 @@ impl std::fmt::Debug for MirrorParts {
     }
 }
 
-/// Components receive a shared reference, so only the mirror itself changes it.
+/// The parts of a mirror, and the current facts. Components receive a shared reference, so only the
+/// mirror's event loop changes it.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) name: Arc<str>,
@@ -84,13 +90,15 @@ pub(crate) struct Context {
     pub(crate) topics: Arc<TopicSet>,
     pub(crate) ownership: Ownership,
     pub(crate) members: Members,
-    /// The state topic of the source.
+    /// A view of the state topic on the source cluster.
     pub(crate) upstream: Upstream,
+    /// The topics that share groups consume. Their batches must not be merged.
     pub(crate) shared_topics: SharedTopics,
-    /// How long the destination remembers producers. No partition starts before it is known.
+    /// How long the destination remembers an idle producer (`producer.id.expiration.ms`). No
+    /// partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,
     pub(crate) started_at: Instant,
-    /// The mirror only awaits its last responses.
+    /// The mirror is shutting down, and only awaits its last responses.
     pub(crate) is_ending: bool,
 }
 

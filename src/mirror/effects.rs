@@ -24,48 +24,62 @@ pub(crate) const TICK: Duration = Duration::from_millis(500);
 /// A timer that is overdue by more than this shows that the process was suspended.
 const FROZEN: Duration = Duration::from_secs(5);
 
-/// Work on one partition that another part does.
+/// Work on one partition that one component asks another to do.
 #[derive(Debug)]
 pub(crate) enum PartitionAction {
     /// Take the next step towards the desired state.
     Reconcile,
-    /// Fill a prefix or a gap if the source's log starts above the copy's end, then copy.
+    /// Start mirroring. If the source's log starts above the end of the destination's log, first
+    /// fill the offsets in between with placeholders.
     Begin,
+    /// Start appending fetched records, if the topic is ready.
     Copy,
-    /// Take the next step of a stop, a pause or a hand-over.
+    /// Take the next step of stopping or pausing the partition, or of handing it to another
+    /// process.
     Advance,
     /// Fail if a batch cannot be copied and everything before it has been appended.
     FailIfBlocked,
+    /// Hand the partition to the process that it has been reassigned to.
     Release,
     Fetch,
     Append,
-    /// An effect of the append machine that cannot wait for the next action.
+    /// An effect of the partition's append state machine that must run among these actions, instead
+    /// of waiting in the queue of such effects.
     Machine(Effect),
     WriteState,
+    /// Ask the `sync` job to apply the config overrides that the destination topic needs.
     HoldConfigs,
-    /// `sync` does not repeat a failed hold for a topic that is being stopped.
+    /// Allow `HoldConfigs` to be requested again. The `sync` job does not retry failed config
+    /// overrides on its own for a topic that is being stopped.
     AllowHoldAgain,
-    /// Find the groups that read the topics with a gap.
+    /// Find the consumer groups that read destination topics with a *gap*, a range of offsets that
+    /// the source deleted before they were mirrored.
     ReadGroups,
     ReadWatermark,
+    /// Advance the destination's log start offset with DeleteRecords.
     Trim,
-    /// The partition waits for a takeover.
+    /// Queue the partition for a *takeover*, in which truemirror joins the destination as a broker
+    /// and leads the partition to skip empty offsets.
     Takeover,
     ReadSourceEnds,
+    /// Read the source's transactions in these offsets after its last stable offset.
     ReadUndecided(Range<i64>),
 }
 
 /// The reason why the mirror's task wakes up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The checks for stalls, holes and watermarks.
+    /// The periodic checks: for stalled queues, for offsets that wait to be filled, and for high
+    /// watermarks.
     Tick,
     Report,
-    /// A wait of an append machine, with its id.
+    /// A pause that a partition's append state machine asked for has ended. The number identifies
+    /// the pause.
     Waited(Tag, u64),
     Retry(PartitionKey),
     EndDelay(PartitionKey),
-    /// Gives up the responses of a deposed leader, if the partition still has this position id.
+    /// Stop waiting for the responses of a former leader. The number is the partition's
+    /// `position_id`: if that has changed, the partition has already moved on.
     OldLeader(PartitionKey, u64),
     Fetch(FetcherKey),
     Append(LaneKey),
@@ -73,8 +87,11 @@ pub(crate) enum Timer {
     Topics,
     ReadStates,
     WriteState(PartitionKey),
+    /// Read the start and end offsets of the destination's logs.
     Starts,
+    /// Read the end offsets that the status shows for partitions that are not fetching.
     ShownEnds,
+    /// Find the topics that share groups consume on this cluster.
     ShareGroups(Side),
     Takeover,
     RateLimit(Side),
@@ -83,8 +100,9 @@ pub(crate) enum Timer {
 /// The requests in flight, and a future that never ends.
 ///
 /// A `FuturesUnordered` wakes its own task when it has polled all of its futures, and tokio then
-/// wakes another thread. This would happen at each request that goes alone, such as those of a
-/// small transaction. The extra future is polled only once, which prevents it.
+/// wakes another thread. This would happen whenever a single request is in flight, as is typical
+/// for a small transaction. The extra future is polled only once, so after that the set never polls
+/// all of its futures.
 struct Requests(FuturesUnordered<BoxFuture<'static, Response>>);
 
 impl Default for Requests {
@@ -106,12 +124,14 @@ impl Requests {
     }
 }
 
-/// Parts add their effects here. The buffers are used again, so an action allocates nothing.
+/// The collector to which components add their effects. The buffers are reused, so an action
+/// allocates nothing.
 #[derive(Default)]
 pub(crate) struct Effects {
     requests: Requests,
     timers: BinaryHeap<Reverse<(Instant, Timer)>>,
-    /// A stack. The actions from `stacked` on are new, and still in the order of their arrival.
+    /// A stack of actions. Those from index `stacked` on are new, and still in the order of their
+    /// arrival. `next_action` reverses them, so that the first is popped first.
     actions: Vec<(PartitionKey, PartitionAction)>,
     stacked: usize,
     machines: VecDeque<(Tag, Effect)>,
@@ -152,7 +172,8 @@ impl Effects {
             .extend(actions.into_iter().map(|action| (key, action)));
     }
 
-    /// Queues an effect of an append machine. All responses that have arrived are handled first.
+    /// Queues an effect of an append state machine. It runs only after all responses that have
+    /// already arrived are handled.
     pub(crate) fn machine(&mut self, tag: Tag, effect: Effect) {
         if effect != Effect::None {
             self.machines.push_back((tag, effect));

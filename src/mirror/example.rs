@@ -54,7 +54,8 @@ pub fn parts(
     group: GroupHandle,
     metrics: Metrics,
 ) -> (MirrorParts, Channels) {
-    // Its regular expressions are slow to build, and the model starts many mirrors.
+    // The configuration is parsed only once, because its regular expressions are slow to build, and
+    // a simulation starts many mirrors.
     static PARSED: LazyLock<Config> =
         LazyLock::new(|| Config::parse("test", CONFIG, None).unwrap());
     let mut config = PARSED.clone();

@@ -3,9 +3,11 @@
 //! empty records, which DeleteRecords (a *trim*) then removes. The same method fills the *prefix*
 //! of a new topic, the offsets before the source's log start offset.
 //!
-//! The stage [`FillStage::Prefix`] is recorded before the first empty record. The partition then
-//! compares both logs again, and fills the prefix that it finds, as any later owner would. The
-//! stage is removed after the trim, before the first record or STOPPED.
+//! [`FillStage::Prefix`] is saved in the state topic before the first empty record is written. The
+//! partition then compares both logs again, finds that the source's log starts after the end of the
+//! destination's, and fills the offsets in between like a prefix. Any process that continues the
+//! partition later would do the same. The stage is removed after the trim, before the first real
+//! record is appended or the partition becomes STOPPED.
 
 use std::ops::Range;
 
@@ -27,7 +29,8 @@ use super::partition::{OwnEnd, Partition, Partitions, Reader};
 use super::response::Response;
 use super::timed_cluster::TimedCluster;
 
-/// Reads the groups of the destination, once for all partitions that have a gap.
+/// Looks up the consumer groups of the destination, with one lookup for all partitions that have a
+/// gap.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     is_reading: bool,
@@ -62,8 +65,9 @@ impl Gaps {
                 .then(|| reader_of(&partition.name().topic, readers));
             let was_read = partition.gap().reader().is_some_and(is_reading);
             if was_read && reader == Some(Reader::Nobody) && is_mirroring(partition) {
-                // The partitions of a broker share one request for control records, so the rest of
-                // a fill can take minutes.
+                // The last group has stopped reading, so interrupt the slow fill with control
+                // records and let the fast method take over. The partitions of a broker share one
+                // request for control records, so completing the slow fill could take minutes.
                 partition.drive(effects, |machine| {
                     machine.end_fill();
                     append::Effect::None
@@ -102,8 +106,8 @@ pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
     }
 }
 
-/// Takes the next step towards the fill of a gap with empty records. Returns true if no control
-/// record or empty record may go out now. The next tick asks again.
+/// Takes the next step towards filling a gap with empty records. Returns true if no control record
+/// or empty record may be sent now. The next timer tick calls this again.
 pub(crate) fn delays_appends(
     partition: &mut Partition,
     cx: &Context,
@@ -112,7 +116,8 @@ pub(crate) fn delays_appends(
     let key = partition.key();
     let stage = partition.fill_stage();
     if partition.state().prefix().is_some() {
-        // The source's start may have risen, and the wider gap is recorded first.
+        // The source's log start offset may have advanced, which widens the gap. The wider gap must
+        // be saved in the state topic before it is filled.
         return stage == FillStage::Prefix && partition.recorded().may_lack_gap();
     }
 
@@ -129,7 +134,7 @@ pub(crate) fn delays_appends(
         return false;
     }
 
-    // The write of the stage may be in flight.
+    // Wait for the pending write to the state topic, which may be the one that sets the stage.
     if !partition.recorded().is_settled() {
         return true;
     }
@@ -152,7 +157,8 @@ pub(crate) fn delays_appends(
     match state.trim() {
         Trim::Refused { .. } => return false,
         Trim::InFlight => {}
-        // Empty records must not replace records that a leader election could still lose.
+        // Wait until the mirrored records are replicated. If a leader election lost some of them,
+        // empty records would take their offsets.
         Trim::Idle if !partition.is_replicated() => {}
         Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Prefix, cx, effects),
         Trim::Idle => effects.schedule(key, PartitionAction::Trim),
@@ -160,7 +166,8 @@ pub(crate) fn delays_appends(
     true
 }
 
-/// Removes the stage of a partition whose log starts where the source's log starts.
+/// Removes `FillStage::Prefix` from the state topic once the destination's log starts where the
+/// source's log starts, which means that the empty records are gone.
 pub(super) fn finish(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     if partition.fill_stage() != FillStage::Prefix
         || !matches!(partition.state(), State::Aligning { prefix: None, .. })
@@ -177,9 +184,10 @@ pub(super) fn finish(partition: &mut Partition, cx: &Context, effects: &mut Effe
     }
 }
 
-// ---- a stop in the middle of a gap
+// ---- mirroring is stopped, as in a failover, while a gap is being filled
 
-/// Takes the next step of a stop towards a log without empty records. Needs no source.
+/// Takes the next step towards deleting the empty records, which must be gone before the partition
+/// becomes STOPPED. Does not need the source to be reachable.
 pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let Some(end) = partition.stopped_in_gap() else {
         return;
@@ -190,7 +198,7 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     let mirrored_id = record.unwrap_or_default().destination_topic_id;
     let topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
     if compare_topic_ids(mirrored_id, Some(topic_id), 0) != TopicIdentity::Same {
-        // The empty records are gone with their topic.
+        // The destination topic has been deleted or replaced, so the empty records are gone.
         partition.gap_mut().set_own_end(OwnEnd::Unread);
         return partition.write_fill_stage(FillStage::None, cx, effects);
     }
@@ -226,8 +234,9 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     }
 }
 
-/// The offset of the first batch of another producer, or the end of the range. Clients may have
-/// failed over while no process ran, and the trim must not remove their records.
+/// Returns the offset of the first batch that truemirror did not write, or the end of the range.
+/// Clients may have failed over while no truemirror process was running, and the trim must not
+/// remove their records.
 async fn find_own_end(replica: Replica<'_>, range: Range<i64>) -> Result<i64, ReplicaError> {
     let mut position = range.start;
     while position < range.end {
@@ -270,7 +279,7 @@ pub(super) fn own_end_read(
             effects.schedule_all(key, [PartitionAction::Trim, PartitionAction::Advance]);
             OwnEnd::Found { log_end, offset }
         }
-        // The next tick reads again.
+        // The next timer tick repeats the read.
         Err(error) => {
             debug!(
                 mirror = %cx.name,

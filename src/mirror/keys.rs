@@ -12,12 +12,12 @@ pub(crate) type PartitionKey = u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tag {
     pub(crate) key: PartitionKey,
-    /// Rises with each new machine.
+    /// Increases each time the partition's append state machine is replaced.
     pub(crate) generation: u64,
 }
 
-/// The key of a fetcher. A fetcher serves one destination broker, so that the frames that it holds
-/// are charged to this broker alone.
+/// The key of a fetcher. A fetcher serves only one destination broker, so that the memory of its
+/// Fetch responses is charged to that broker's budget alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FetcherKey {
     /// The source broker that leads the partitions.
@@ -37,8 +37,9 @@ pub(crate) struct LaneKey {
 }
 
 impl LaneKey {
-    /// The lane for the filler batches of prefixes and bulk fills. They take a broker a long time,
-    /// and the records of other topics must not wait for them.
+    /// The lane for large batches of placeholder records, which fill offsets that have no record on
+    /// the source. They take a broker a long time, and the records of other topics must not wait
+    /// for them.
     pub(crate) const fn for_fills(broker: BrokerId) -> Self {
         Self { broker, number: 3 }
     }
@@ -58,6 +59,6 @@ impl LaneKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MarkerLane {
     pub(crate) broker: BrokerId,
-    /// The connection is for wide holes.
+    /// The connection is for long runs of control batches, which must not delay short ones.
     pub(crate) is_wide: bool,
 }

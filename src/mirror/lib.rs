@@ -83,11 +83,13 @@ use self::takeovers::Takeovers;
 /// the next start reads the destination's log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// Replaces `END_GRACE` during a takeover. The clients of its partitions would otherwise wait
-/// until the session of this broker ends.
+/// Replaces `END_GRACE` during a *takeover*, in which truemirror has joined the destination as a
+/// broker and leads partitions. If it left without handing them back, their clients would wait
+/// until its broker session expires.
 pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
-/// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
+/// Runs the data path of one mirror until `parts.stop` is cancelled. Then it awaits the responses
+/// in flight.
 #[truemirror_host::boxed]
 pub async fn run(parts: MirrorParts, upstream: Upstream) {
     Mirror::new(parts, upstream).run().await;
@@ -118,7 +120,7 @@ struct Mirror {
     config_holds: ConfigHolds,
     open_transactions: OpenTransactions,
     reporter: Reporter,
-    /// A report waits for the high watermarks of the destination.
+    /// A status report is due, but waits for the destination's high watermarks to be read.
     is_report_due: bool,
 }
 
@@ -173,15 +175,16 @@ impl Mirror {
         let mut ending_since = None;
         let mut next_assignment_at = Instant::now();
 
-        // Both futures stay registered from one response to the next.
+        // Both futures are created outside the loop, so that they need not register again after
+        // each response.
         let mut stopped = pin!(stop.cancelled());
         let mut timer = pin!(sleep_until(next_assignment_at));
 
         loop {
             self.work();
             if self.cx.is_ending {
-                // The partitions of a takeover withdraw, so that their brokers get them back at
-                // once.
+                // End any takeover, so that the real brokers lead its partitions again as soon as
+                // possible.
                 self.advance_takeovers();
                 let waited = ending_since.get_or_insert_with(Instant::now).elapsed();
                 if self.may_end(waited) {
@@ -209,7 +212,8 @@ impl Mirror {
                         Err(_) => self.cx.is_ending = true,
                     }
                 }
-                // Each created topic changes the leaders too, so they wait for the same time.
+                // Each created topic also changes the destination's leaders, so these changes are
+                // delayed until `next_assignment_at` too.
                 Ok(()) = self.changes.destination_leaders.changed(),
                     if next_assignment_at <= Instant::now() => self.follow_destination_leaders(),
                 Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
@@ -228,7 +232,8 @@ impl Mirror {
         self.report_end();
     }
 
-    /// True if an ending mirror has nothing left to await, or has `waited` long enough.
+    /// True if a mirror that is shutting down has nothing left to await, or has `waited` long
+    /// enough.
     fn may_end(&self, waited: Duration) -> bool {
         let grace = if self.takeovers.leads() {
             TAKEOVER_GRACE
@@ -261,7 +266,7 @@ impl Mirror {
         }
     }
 
-    /// Does everything that needs no waiting.
+    /// Runs all pending effects and actions, and sends all requests that are due.
     fn work(&mut self) {
         self.notice_freeze();
         loop {
@@ -304,8 +309,8 @@ impl Mirror {
         }
     }
 
-    /// Returns the earliest time for the next change of the topics. An assignment reads all
-    /// partitions, so topics that come in a burst should share one.
+    /// Applies a change of the topics, and returns the earliest time for applying the next one.
+    /// `assign` goes through all partitions, so topics that come in a burst should share one call.
     fn assign_changed_topics(&mut self) -> Instant {
         let begun_at = Instant::now();
         self.assign();
@@ -466,7 +471,8 @@ impl Mirror {
         }
     }
 
-    /// Does nothing if the machine has been replaced.
+    /// Passes an event to a partition's append state machine. Does nothing if the machine has been
+    /// replaced since `tag` was taken.
     fn drive(&mut self, tag: Tag, event: impl FnOnce(&mut AppendMachine) -> Effect) {
         if let Some(partition) = self.partitions.current(tag) {
             partition.drive(&mut self.effects, event);
@@ -739,7 +745,7 @@ impl Mirror {
                 let request = append::read_producer_expiration(cx.destination());
                 effects.send(request.map(Response::ProducerExpiration));
             }
-            // The next pass of the loop takes the topics.
+            // This timer only wakes the event loop, whose next pass applies the changed topics.
             Timer::Topics => {}
             Timer::ReadStates => {
                 self.state_reader.timer_fired();
@@ -763,15 +769,15 @@ impl Mirror {
         }
     }
 
-    /// The lag counts from the destination's high watermarks. They are read right before a report,
-    /// because an older value would add all records that have been mirrored since.
+    /// Reads the destination's high watermarks, and reports the status once they have arrived. The
+    /// lag counts from them, so an older value would add all records that have been mirrored since.
     fn request_report(&mut self, now: Instant) {
         let keys = self.busy_partitions();
         self.reads
             .read_watermarks(&self.partitions, &keys, &self.cx, &mut self.effects);
 
-        // A broker that has not responded for a whole interval delays no further report. The lag of
-        // its partitions grows meanwhile.
+        // If the previous report is still waiting, a broker has not responded for a whole interval.
+        // Report without it. The lag of its partitions grows meanwhile.
         if self.is_report_due || !self.reads.is_reading_watermarks() {
             self.report(now);
         }
@@ -810,7 +816,8 @@ impl Mirror {
             gaps::tick(partition, now, effects);
             let unconfirmed_since = partition.source().unconfirmed_since();
             partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
-            // The process may not have been allowed to fill the hole or the prefix before.
+            // Retry filling offsets that have no record on the source. The process may not have
+            // been allowed to fill them earlier.
             if partition.queue().next_hole().is_some() || partition.state().prefix().is_some() {
                 effects.schedule(partition.key(), PartitionAction::Append);
             }
@@ -819,9 +826,10 @@ impl Mirror {
         self.bulks.tick(partitions, keys, cx, effects);
         self.appenders.encoder().drop_unused(partitions);
 
-        // Memory may have been freed without a response, or a partition given up.
+        // Memory may have been freed without a response that would wake the fetchers, or a
+        // partition may have been given up.
         self.fetchers.wake_all();
-        // The lease may have returned.
+        // The process may have regained contact with its group, which allows it to append again.
         self.appenders.wake_waiting();
 
         self.reads.read_watermarks(partitions, keys, cx, effects);
@@ -832,10 +840,12 @@ impl Mirror {
 
         for partition in partitions.among(keys) {
             match partition.state() {
-                // The queue to `sync` was full, or the topic came late.
+                // Try again to start mirroring. The request for the topic's config overrides may
+                // have found the queue to `sync` full, or the topic may not have been ready.
                 State::Aligning { .. } => effects.schedule(partition.key(), PartitionAction::Copy),
-                // An append machine gives up on a response that never comes, and may then keep
-                // trying to compare its log for as long as the source is unreachable.
+                // Advance a partition that is stopping or draining even without a response. Its
+                // append state machine gives up on a response that never comes, and may then keep
+                // trying to compare both logs for as long as the source is unreachable.
                 state if state.goes_on() => {
                     effects.schedule(partition.key(), PartitionAction::Advance)
                 }
@@ -847,7 +857,8 @@ impl Mirror {
         self.verifier
             .send(&mut self.partitions, now, &self.cx, &mut self.effects);
 
-        // Operators wait for changed states.
+        // Publish changed partition states without waiting for the next report, because operators
+        // may be waiting for them.
         if status::has_new_states(&self.partitions, keys.is_empty(), &self.cx) {
             status::publish(&self.partitions, &self.limits(), now, &self.cx);
         }

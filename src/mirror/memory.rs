@@ -14,11 +14,12 @@ use truemirror_domain::types::BrokerId;
 pub(crate) struct Memory {
     total_bytes: Arc<AtomicUsize>,
     pools: FxHashMap<BrokerId, Arc<AtomicUsize>>,
-    /// Reserved bytes, and bytes for brokers that lead no partition any more. They take up memory
-    /// until the last of them is freed.
+    /// Bytes that belong to no broker's share: those from `reserve`, and those of brokers that no
+    /// longer lead a partition. They shrink all shares until they are freed.
     outside_shares: Vec<Arc<AtomicUsize>>,
     serial: u64,
-    /// The memory for which the job of a worker waits.
+    /// The destination broker and the number of bytes for which a job is waiting before it can
+    /// start on a worker thread.
     awaited_by_job: Option<(BrokerId, usize)>,
 }
 
@@ -27,9 +28,10 @@ pub(crate) struct Memory {
 pub(crate) struct Reservation {
     pool: Arc<AtomicUsize>,
     bytes: usize,
-    /// Bytes that were held earlier have a lower number.
+    /// A sequence number: earlier reservations have a lower one. It decides the send order.
     serial: u64,
-    /// The bytes were fetched for a backlog, not by a long poll.
+    /// The bytes were fetched for a lagging partition (a *backlog*), not by the long poll that
+    /// serves the caught-up ones.
     is_backlog: bool,
 }
 
@@ -47,8 +49,8 @@ impl Reservation {
         self
     }
 
-    /// For bytes that were derived from those of `origin`. They keep its position in the send
-    /// order.
+    /// Marks this reservation as being for bytes that were derived from those of `origin`, such as
+    /// a merged batch. They keep its position in the send order.
     pub(crate) fn in_place_of(mut self, origin: &Self) -> Self {
         self.serial = origin.serial;
         self.is_backlog = origin.is_backlog;
@@ -106,8 +108,8 @@ impl Memory {
         self.share_bytes().saturating_sub(reservation)
     }
 
-    /// The part of a share for the responses of all long polls. An idle long poll holds its memory
-    /// all the time.
+    /// The part of a share for the responses of all long polls. Even an idle long poll keeps its
+    /// memory reserved all the time.
     pub(crate) fn poll_bytes(&self) -> usize {
         self.share_bytes() / 16
     }
@@ -117,13 +119,14 @@ impl Memory {
         self.poll_bytes().saturating_mul(BACKLOG_SIXTEENTHS)
     }
 
-    /// True if the response of a long poll leaves room for joined batches.
+    /// True if `bytes` for the response of a long poll are free, with room to spare for merging
+    /// small batches.
     pub(crate) fn has_room_for_poll(&self, broker: BrokerId, bytes: usize) -> bool {
         self.free_bytes(broker) >= bytes.saturating_add(self.poll_bytes())
     }
 
-    /// True if the response for a backlog also leaves room for long polls, and for a job that
-    /// waits.
+    /// True if `bytes` for the response to a backlog fetch are free, with room to spare for long
+    /// polls and for a waiting job as well.
     pub(crate) fn has_room_for_backlog(&self, broker: BrokerId, bytes: usize) -> bool {
         let awaited = self.awaited_by_job.filter(|(at, _)| *at == broker);
         let job_bytes = awaited.map_or(0, |(_, bytes)| bytes.min(self.share_bytes() / 2));
@@ -131,8 +134,8 @@ impl Memory {
         self.has_room_for_poll(broker, bytes.saturating_add(others_bytes))
     }
 
-    /// Keeps backlogs from taking the memory that the next job of a worker needs. They would leave
-    /// room for a single job only.
+    /// Keeps backlog fetches from taking the memory that the next job on a worker thread needs.
+    /// Otherwise they would leave room for only one job at a time.
     pub(crate) fn keep_for_job(&mut self, awaited: Option<(BrokerId, usize)>) {
         self.awaited_by_job = awaited;
     }
@@ -140,8 +143,9 @@ impl Memory {
     /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have
     /// already arrived.
     pub(crate) fn reserve_for(&mut self, broker: BrokerId, bytes: usize) -> Reservation {
-        // A response or a job can end after its broker has lost its last partition. The broker gets
-        // no share again.
+        // A response or a job can complete after its broker has stopped leading any partition of
+        // the mirror. Its bytes then count outside the shares, so that the broker does not get a
+        // share again.
         let Some(pool) = self.pools.get(&broker).map(Arc::clone) else {
             return self.reserve(bytes);
         };
@@ -156,8 +160,8 @@ impl Memory {
         }
     }
 
-    /// Takes `bytes` out of all shares. They are free to use once the memory [is within its
-    /// limit](Self::is_within_limit).
+    /// Reserves `bytes` outside the brokers' shares, which all shrink. The caller may use them once
+    /// the memory [is within its limit](Self::is_within_limit).
     pub(crate) fn reserve(&mut self, bytes: usize) -> Reservation {
         let pool = Arc::new(AtomicUsize::new(bytes));
         self.outside_shares
@@ -190,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exhausted_share_does_not_reduce_the_shares_of_other_brokers() {
+    fn a_broker_that_exhausts_its_memory_share_does_not_reduce_those_of_others() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(1), BrokerId(2), BrokerId(3)]);
         let reservation = memory.reserve_for(BrokerId(1), 40);
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_response_does_not_give_a_former_leader_a_share() {
+    fn a_late_response_does_not_give_a_former_leader_a_memory_share() {
         let mut memory = Memory::new(Arc::new(90.into()));
         memory.set_brokers([BrokerId(2)]);
         let late = memory.reserve_for(BrokerId(1), 10);

@@ -1,6 +1,6 @@
 //! A channel through which other tasks ask a mirror's task for its *observations*: facts that only
 //! the process mirroring a partition knows, such as how far the destination is behind in time, and
-//! where a stop has ended it. They are used to estimate data loss.
+//! at which offset mirroring was stopped. They are used to estimate data loss.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use truemirror_domain::failover::observation::Observations;
 
-/// The most requests that wait for the data path.
+/// The maximum number of requests that wait for the mirror's task.
 const WAITING_REQUESTS: usize = 16;
 
-/// The data path responds between two of its events, so this limit is only for one that hangs.
+/// The mirror's task responds between two of its events, so this limit matters only if it hangs.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 type Reply = oneshot::Sender<Observations>;
 
-/// Asks one data path. Cheap to clone.
+/// The asking end of the channel to one mirror's task. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Observer(mpsc::Sender<Reply>);
 
-/// The requests of an [`Observer`]. The default has none.
+/// The receiving end of an [`Observer`]. The default never receives a request.
 #[derive(Debug)]
 pub struct ObserverRequests(mpsc::Receiver<Reply>);
 
@@ -30,8 +30,8 @@ impl Observer {
         (Self(sender), ObserverRequests(receiver))
     }
 
-    /// The observations of the partitions that this process owns; none if the data path does not
-    /// respond.
+    /// Returns the observations of the partitions that this process mirrors; none if the mirror's
+    /// task does not respond.
     pub async fn observe(&self) -> Observations {
         let (reply, response) = oneshot::channel();
         let asking = async {
@@ -51,7 +51,7 @@ impl Default for ObserverRequests {
 }
 
 impl ObserverRequests {
-    /// Cancel safe.
+    /// Waits for the next request, and returns the channel for its reply. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Reply> {
         self.0.recv().await
     }

@@ -84,8 +84,8 @@ pub(crate) async fn read_source_ends<K>(
     timeout: Duration,
 ) -> Vec<(K, Result<SourceEnds, EndOffsetsError>)> {
     let partitions = in_any_epoch(&targets);
-    // The order matters: if no transaction is open, the last stable offset is then not below the
-    // high watermark.
+    // The high watermark is read first. If no transaction is open, the last stable offset is then
+    // never below it, even while the log grows.
     let kinds = [OffsetKind::HighWatermark, OffsetKind::LastStable];
     let read = LogEnds::new(cluster, Lane::Control, timeout, kinds).at(broker, &partitions);
     let responses = tokio::time::timeout(timeout, read).await;

@@ -1,9 +1,9 @@
 //! Prevents a process from writing to partitions that it may no longer own.
 //!
-//! The truemirror processes share partitions through a Kafka group. Heartbeats renew a *lease*, and
-//! a *gap* in the membership means that a rebalance may have been missed. Both are checked before a
-//! state write, an append, or a request that brokers cannot fence, such as fillers or
-//! DeleteRecords.
+//! The truemirror processes share partitions through a Kafka group. Heartbeats renew a *lease*, the
+//! time for which a process may rely on its assignment. A *gap* in the membership means that a
+//! rebalance may have been missed. Both are checked before a write to the state topic, an append,
+//! or a request that brokers cannot fence, such as WriteTxnMarkers or DeleteRecords.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,21 +19,24 @@ use truemirror_kafka::membership::{GroupHandle, Membership, boot_time};
 #[derive(Clone, Debug)]
 pub(crate) struct Ownership {
     group: GroupHandle,
-    /// [`Membership::gaps`] during this time.
+    /// The value of [`Membership::gaps`] during this period. Any other value means that it has
+    /// ended.
     gaps: u64,
-    /// The last contact with the group before the process was last frozen.
+    /// The time of the last contact with the group before the process was last suspended.
     frozen_after: Option<Duration>,
 }
 
-/// Which batches a process may send. A stop leaves no control record that would make brokers reject
-/// the batches of a former owner.
+/// Which batches a process may send. The process must restrict itself: when another process stops
+/// mirroring a partition, it leaves no control record that would make brokers reject this process's
+/// batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendPermission {
-    /// The process has the lease.
+    /// The process has the lease, and may send any batch.
     All,
-    /// The group coordinator is unreachable. A partition may continue its own appends, batch by
-    /// batch.
+    /// The lease has run out recently, because the group coordinator is unreachable. A partition
+    /// may send only a batch that directly continues this process's own appends.
     Continue,
+    /// The partitions may belong to another process, so no batch may be sent.
     Nothing,
 }
 
@@ -78,14 +81,16 @@ impl Ownership {
         }
     }
 
-    /// The process was suspended, so it may have missed a stop.
+    /// Called after the process was suspended. Another process may have stopped mirroring in the
+    /// meantime, so `Continue` is not granted until the next contact with the group.
     pub(crate) fn note_freeze(&mut self) {
         self.frozen_after = self.group.lease().last_contact();
     }
 
     pub(crate) fn append_permission(&self) -> AppendPermission {
         let lease = self.group.lease();
-        // Keep this order: the membership shows a gap before the lease returns.
+        // Read the lease before the membership. A gap is published before the lease becomes valid
+        // again, so this order cannot see a renewed lease and miss the gap.
         let has_lease = lease.may_decide();
         let contact = lease.last_contact();
         let is_in_grace = contact != self.frozen_after
@@ -104,7 +109,7 @@ impl Ownership {
 
     /// True while this process has the lease, and has owned the partition without a break.
     pub(crate) fn owns(&self, partition: &TopicPartition) -> bool {
-        // Keep this order: the membership shows a gap before the lease returns.
+        // Read the lease before the membership, for the same reason as in `append_permission`.
         self.group.may_decide(partition) && self.group.membership().borrow().gaps == self.gaps
     }
 
@@ -115,7 +120,7 @@ impl Ownership {
     }
 }
 
-/// The source of a partition's permits. Dropping it revokes them.
+/// Issues the `WritePermit`s of a partition. Dropping it revokes them.
 #[derive(Debug, Default)]
 pub(crate) struct WritePermits(Arc<()>);
 
@@ -128,8 +133,9 @@ impl WritePermits {
     }
 }
 
-/// A write can wait for its connection for longer than the process owns the partition. So it checks
-/// its permit after this wait.
+/// Shows whether a pending write to a partition is still allowed. A write can wait for its
+/// connection for longer than the process owns the partition, so it checks its permit once it has
+/// the connection.
 #[derive(Clone, Debug)]
 pub(crate) struct WritePermit {
     ownership: Ownership,

@@ -34,7 +34,7 @@ pub struct Wanted {
 pub struct FetchLimits {
     /// How long the broker may wait for data, in milliseconds.
     pub max_wait_ms: i32,
-    /// The number of bytes that ends this wait.
+    /// The broker stops waiting once it has this many bytes to return.
     pub min_bytes: i32,
     /// The maximum bytes in one response. The first batch may be larger.
     pub max_bytes: i32,
@@ -120,8 +120,8 @@ impl FetchSession {
 
     /// Removes the partitions that are not in `wanted` from the session, and returns them.
     fn forget_others(&mut self, wanted: &[Wanted]) -> Vec<ForgottenTopic> {
-        // The session has all of `wanted`. If it has no more partitions, it has none to forget,
-        // which is the usual case.
+        // At this point the session contains every partition of `wanted`. If it is no larger than
+        // `wanted`, it contains no others, which is the usual case.
         if self.sent.len() <= wanted.len() {
             return Vec::new();
         }
@@ -153,8 +153,9 @@ impl FetchSession {
         self.names.contains_key(&TopicId::default())
     }
 
-    /// Notes the session of a response. Returns false if the broker has forgotten the session. Such
-    /// a response has no data, and the next request begins a new session.
+    /// Takes the session ID and the error code of a response. Returns false if the broker has
+    /// forgotten the session. Such a response has no data, and the next request begins a new
+    /// session.
     pub fn answered(&mut self, error_code: ErrorCode, session_id: i32) -> bool {
         if !error_code.is_none() {
             self.reset();
@@ -174,8 +175,8 @@ impl FetchSession {
         true
     }
 
-    /// Replaces the session with the next request, whose response then has all partitions, even
-    /// unchanged ones.
+    /// Makes the next request close this session and open a new one. Its response then has all
+    /// partitions, even unchanged ones.
     #[doc(hidden)]
     pub fn renew(&mut self) {
         self.epoch = 0;

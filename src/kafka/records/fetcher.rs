@@ -110,8 +110,9 @@ impl FetchError {
 }
 
 impl Fetcher {
-    /// A fetcher whose partitions change with each request. A broker has room for a limited number
-    /// of sessions.
+    /// Creates a fetcher that uses no fetch session, for callers whose partitions change with each
+    /// request. A session would not help them, and a broker has room for only a limited number of
+    /// sessions.
     pub fn without_session() -> Self {
         Self {
             has_no_session: true,
@@ -119,7 +120,8 @@ impl Fetcher {
         }
     }
 
-    /// The next response has the ends of all partitions.
+    /// Starts a new fetch session, so that the next response reports the end offsets of all
+    /// partitions, even unchanged ones.
     #[doc(hidden)]
     pub fn renew_session(&mut self) {
         self.session.renew();
@@ -133,7 +135,7 @@ impl Fetcher {
     }
 
     /// The bytes of records in the last response, including partial batches. The complete batches
-    /// keep all of these bytes in memory.
+    /// share the response's buffer, so they keep all of these bytes in memory.
     #[doc(hidden)]
     pub fn received_bytes(&self) -> usize {
         self.received_bytes

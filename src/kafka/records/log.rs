@@ -50,7 +50,7 @@ impl Log {
         self.with_timeout(limit).with_retry_timeout(limit)
     }
 
-    /// Sends no request yet.
+    /// Returns a reader for the offsets of `range`. Sends no request yet.
     pub fn read(&self, range: Range<i64>, isolation: IsolationLevel) -> VisibleReader {
         let log = self.clone();
         let mut options = self.options;
@@ -68,10 +68,11 @@ impl Log {
         reader.sparing().next().await
     }
 
-    /// True if a client has written the batch at `offset`, or the first batch after it that the log
-    /// still has. If all of these batches have been deleted, a client is assumed. The marker of a
-    /// client's transaction does not count, because the coordinator may write it long after the
-    /// client has gone. In that case, the first batch after such markers decides.
+    /// True if a client application, rather than truemirror, has written the batch at `offset`, or
+    /// the first batch after it that the log still has. If all of these batches have been deleted,
+    /// a client is assumed. The commit or abort marker of a client's transaction does not count,
+    /// because the transaction coordinator may write it long after the client has gone. In that
+    /// case, the first batch after such markers decides.
     pub async fn is_of_client(&self, offset: i64) -> Result<bool, ReadError> {
         let batch = match self.batch_at(offset).await {
             Err(ReadError::OutOfRange {
@@ -98,8 +99,9 @@ impl Log {
         let timeout = self.options.request_timeout;
         let kinds = [OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::Compare, timeout, kinds);
-        // A client's records may follow the marker. If the end is unknown, assume that they do,
-        // because that result keeps the topic.
+        // A client's records may follow the marker. If the end of the log is unknown, assume that
+        // they do. That is the safe answer, because it guards the topic's records against automatic
+        // removal.
         let Ok([end]) = ends.of(&self.partition).await else {
             return Ok(true);
         };

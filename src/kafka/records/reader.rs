@@ -70,14 +70,15 @@ pub struct VisibleBatch {
 /// How to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// The lane of the connections.
+    /// Which of the connections to a broker is used. There are separate ones for different
+    /// purposes.
     pub lane: Lane,
     /// The size of one response in bytes. A larger batch comes as a whole.
     pub fetch_bytes: i32,
     /// The time limit of a response, without the time that the broker may wait.
     pub request_timeout: Duration,
     /// The total time limit for one batch, including leader changes, lost connections and waiting
-    /// for the watermark.
+    /// for the high watermark or the last stable offset to advance.
     pub patience: Duration,
     /// True to read up to the last stable offset, without aborted transactions. False to read up to
     /// the high watermark, with them.
@@ -230,7 +231,8 @@ impl VisibleReader {
         Ok(None)
     }
 
-    /// A wrong checksum may be corruption in transit, so the batch is requested again a few times.
+    /// Discards a response with an invalid batch. A wrong checksum may be corruption in transit, so
+    /// that batch is requested again a few times. Any other defect is an error immediately.
     fn drop_invalid_response(&mut self, source: BatchError) -> Result<(), ReadError> {
         self.fetched = None;
         self.responses_without_progress = self.responses_without_progress.saturating_add(1);
@@ -292,7 +294,8 @@ impl VisibleReader {
             None
         };
 
-        // `Aborted` must see every marker, even one before the position.
+        // `Aborted` tracks where aborted transactions end, so it must see every transaction marker,
+        // even one before the reader's position.
         let ends_aborted = self.options.read_committed && aborts == Some(true);
         let is_hidden = fetched.aborted.hides(&header, ends_aborted);
 

@@ -54,9 +54,9 @@ pub struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    /// The next batches from `offset` on, and the offset at which to continue, which is always
-    /// higher. Offsets below the log start have no batches. A response without a batch proves
-    /// nothing, so it is an error.
+    /// Returns the next batches from `offset` on, and the offset at which to continue, which is
+    /// always higher. Offsets below the log start have no batches. Any other response without a
+    /// batch is an error, because it does not prove that the log has no batch there.
     #[truemirror_host::boxed]
     pub async fn read(&self, offset: i64) -> Result<(Vec<RawBatch>, i64), ReplicaError> {
         let no_batch = |cause| ReplicaError::NoBatch {

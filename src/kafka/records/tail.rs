@@ -102,9 +102,10 @@ async fn read_last(
     }
 }
 
-/// The first offset that has to be compared, in a range that two logs share from earlier mirroring.
-/// The last batch with records is enough to prove the common history. Transactions are compared
-/// too, because a switch or failover leaves out open transactions.
+/// Returns the first offset that has to be compared, in a range that two logs share from earlier
+/// mirroring. Comparing the last batch with records is enough to prove that one log is a copy of
+/// the other. If the range has transactions, the comparison starts no later than the first of them,
+/// because a switch or failover does not copy transactions that are still open.
 ///
 /// # Errors
 /// See [`ReadError`].

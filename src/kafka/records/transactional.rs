@@ -41,10 +41,10 @@ use crate::offsets::{broker_message, broker_timeout_ms};
 /// `FindCoordinatorRequest.CoordinatorType.TRANSACTION`.
 const TRANSACTION: i8 = 1;
 
-/// The coordinator aborts the transaction of a killed producer after this time. Until then,
-/// read_committed consumers of its partitions wait. Without an extra permission,
-/// `transaction.max.timeout.ms` can only be discovered through a rejection, so the producer uses
-/// the first value that is accepted.
+/// The transaction timeouts to try, longest first. The transaction coordinator aborts the
+/// transaction of a killed producer after this time. Until then, read_committed consumers of its
+/// partitions wait. Without an extra permission, `transaction.max.timeout.ms` can only be
+/// discovered through a rejection, so the producer uses the first value that is accepted.
 const TRANSACTION_TIMEOUTS_MS: [u16; 6] = [30_000, 20_000, 10_000, 5_000, 2_000, 1_000];
 
 /// The time limit of a request with all its retries.
@@ -205,7 +205,8 @@ impl TransactionalProducer {
             return Ok(response.base_offset);
         }
 
-        // The rejection of a retry does not prove that the batch is missing from the log.
+        // If the batch was sent more than once, an earlier attempt may have been appended. The
+        // rejection of a retry therefore does not prove that the batch is missing from the log.
         if sendings.into_inner() > 1 {
             let api = ProduceRequest::NAME;
             return Err(ProducerError::Refused { api, code });
@@ -214,7 +215,8 @@ impl TransactionalProducer {
         Err(ProducerError::BatchRefused { code, message })
     }
 
-    /// After an error, the transaction may or may not be committed.
+    /// Commits the open transaction, if there is one. After an error, the transaction may or may
+    /// not be committed.
     #[boxed]
     pub async fn commit(&mut self) -> Result<(), ProducerError> {
         self.end(EndTxnRequest::default().with_committed(true))
@@ -278,7 +280,7 @@ impl TransactionalProducer {
         Ok(())
     }
 
-    /// One attempt. The response accepts or rejects the batch.
+    /// Sends the batch once. `Ok` means that the broker has definitely accepted or rejected it.
     async fn produce(
         &self,
         partition: &TopicPartition,
@@ -303,8 +305,9 @@ impl TransactionalProducer {
     ) -> Result<PartitionProduceResponse, Failure> {
         let leader = self.cluster.leader(partition);
         let (leader, _) = leader.ok_or(Failure::Code(ErrorCode::LEADER_NOT_AVAILABLE))?;
-        // A quota throttles each connection separately. The second partition of a transaction uses
-        // another connection, so that its batch does not keep the transaction open.
+        // A quota throttles each connection separately. So the second partition of a transaction
+        // uses another connection: throttling caused by the first would otherwise delay its batch,
+        // and keep the transaction open.
         let lane = Lane::Produce(u16::from(self.added.len() > 1));
         let connection = self.cluster.broker(leader, lane).await?;
 

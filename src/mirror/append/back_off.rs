@@ -44,7 +44,7 @@ impl LaneBackOff {
         self.back_off.sent(backlog_bytes);
     }
 
-    /// Records the completion of a request that carried backlog. `producers` says whether other
+    /// Called when a request with backlog records has completed. `producers` says whether other
     /// producers are affected by this broker's load.
     pub(super) fn ended(
         &mut self,
@@ -72,8 +72,8 @@ impl LaneBackOff {
         self.is_pinging = true;
         let TimedCluster { cluster, timeout } = cx.destination();
 
-        // A separate task, because on the mirror's task the time spent merging batches would be
-        // counted as broker latency.
+        // The ping runs on a separate task. The mirror's own task also merges batches, and that
+        // time would be counted as broker latency.
         let mut task = JoinSet::new();
         task.spawn(async move {
             sleep(PAUSE).await;

@@ -31,7 +31,9 @@ pub(crate) fn failed(
     let reason = failure.to_string();
 
     let (kind, reason, cause) = match failure {
-        // Late appends can still arrive, so truemirror waits until none can.
+        // Mirroring is being stopped, and the destination has not accepted the *fence*: the control
+        // record that makes brokers reject appends that are still on their way. Such appends can
+        // therefore still arrive, so truemirror waits until none can.
         _ if partition.is_fencing() => {
             let wait = cx.parts.unfenced_wait;
             warn!(
@@ -89,8 +91,9 @@ pub(crate) fn failed(
             ("refused", reason, Cause::Passing)
         }
         AppendFailure::TooLarge { .. } => {
-            // The source's `max.message.bytes` may have been raised, so ask `sync` to apply the
-            // config overrides again. If its queue is full, the next attempt repeats the request.
+            // The source's `max.message.bytes` may have been raised, so ask the `sync` job to apply
+            // the destination topic's config overrides again. If its queue is full, the next
+            // attempt repeats the request.
             cx.parts.hold.try_send(Arc::clone(&name.topic)).ok();
             (
                 "refused",
@@ -117,7 +120,8 @@ pub(crate) fn failed(
     partition.fail(kind, reason, cause, cx, effects);
 }
 
-/// Another program has written the record at `offset`.
+/// Fails the partition because another program has written the record at `offset` on the
+/// destination. `producer_id` is that record's producer, if it could be read.
 pub(crate) fn foreign_writer_read(
     partition: &mut Partition,
     offset: i64,

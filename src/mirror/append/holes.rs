@@ -18,11 +18,13 @@ use crate::memory::Memory;
 use crate::partition::{Partition, Queued};
 use crate::{gaps, takeovers};
 
-/// Starts filling the next hole of a partition, if this process still owns it. Returns true for the
-/// partition's first hole.
+/// Starts filling the next hole of a partition, if the partition is still assigned to this process.
+/// Returns true for the partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
-    // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The
-    // next tick tries again.
+    // A *gap* is a hole whose records the source deleted before they were mirrored, so it means
+    // data loss. Once it is filled, a process that mirrors the partition later could not tell it
+    // from a harmless hole. So it must be saved in the state topic first. The next timer tick tries
+    // again.
     let may_fill = cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap();
     if !may_fill {
         return false;
@@ -36,10 +38,12 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
         return false;
     }
 
-    // The first hole moves the partition to another connection, so the append machine must reread
-    // the leader's log.
+    // The first hole moves the partition to another connection, so the state machine that orders
+    // its appends must reread the leader's log.
     let is_first = partition.destination_mut().add_hole();
-    // No comparison would find a filler in place of a record that the source has removed.
+    // Before filling a gap, always check the destination's log (`must_check`). The source has
+    // deleted its records up to here, so if a control batch took the offset of a mirrored record,
+    // no later comparison of both logs would notice.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;
     // Fill a large hole in parts, so that a faster fill method can take over between them.
     let end_offset = hole
@@ -71,7 +75,7 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     is_first
 }
 
-/// Queues the next batches of a prefix.
+/// Queues the next batches of empty records that fill the prefix.
 pub(super) fn queue_prefix(
     partition: &mut Partition,
     empties: &mut Empties,

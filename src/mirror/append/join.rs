@@ -45,8 +45,9 @@ const FEWEST_PLAIN_BYTES: usize = 64 * 1024;
 /// form, and the codec's tables.
 const WORK_FACTOR: usize = 3;
 
-/// The rank of a partition that need not wait for the backlogs on its connection. Other partitions
-/// are ranked by the serial number of their Fetch response.
+/// Partitions wait for a worker in the order of their *rank*, lowest first. This is the rank of a
+/// partition that is caught up, and so need not wait for the lagging partitions on its connection.
+/// Those are ranked by the serial number of their Fetch response.
 const AT_ONCE: u64 = 0;
 
 fn is_worth_joining(batch: &RawBatch) -> bool {
@@ -90,8 +91,8 @@ fn replace(partition: &mut Partition, batch: RawBatch, count: usize, reservation
     partition.queue_mut().join(count, joined);
 }
 
-/// Joins uncompressed batches. The memory of the joined batch must be free, because the frames that
-/// it was copied from are held until all of their batches are sent.
+/// Joins uncompressed batches. There must be free memory for the whole joined batch, because the
+/// Fetch responses that it was copied from stay in memory until all of their batches are sent.
 fn copy(partition: &mut Partition, memory: &mut Memory, broker: BrokerId, request_bytes: usize) {
     let limit_bytes = JOINED_BYTES
         .min(request_bytes)
@@ -136,8 +137,8 @@ struct NextJob {
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
     stages: FxHashMap<PartitionKey, JoinStage>,
-    /// The waiting partitions of each lane, with their ranks. No set is empty. An entry is stale if
-    /// it does not match the partition's stage.
+    /// The waiting partitions of each lane (a connection to a destination broker), with their
+    /// ranks. No set is empty. An entry is stale if it does not match the partition's stage.
     waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
     running: usize,
     /// The number of destination brokers with a lane, when the last job began.
@@ -146,9 +147,9 @@ pub(super) struct Joiner {
 }
 
 impl Joiner {
-    /// The batch that a lane sends next, joined if that is worthwhile. `None` if the partition is
-    /// waiting for a worker, whose result schedules it again. `is_backlog` says that the lane
-    /// treats the partition as catching up.
+    /// Returns the batch that a lane sends next, joined if that is worthwhile. `None` if the
+    /// partition is waiting for a worker, whose result schedules it again. `is_backlog` says that
+    /// the lane treats the partition as catching up.
     pub(super) fn next(
         &mut self,
         partition: &mut Partition,
@@ -213,8 +214,8 @@ impl Joiner {
         None
     }
 
-    /// Starts jobs while workers and memory are free, for the oldest response first. Returns the
-    /// partitions that send their next batch as it is instead.
+    /// Starts jobs while workers and memory are free, for the oldest Fetch response first. Returns
+    /// the partitions for which no job could be made. They send their next batch as it is.
     pub(super) fn start(
         &mut self,
         lanes: &FxHashMap<LaneKey, ProduceLane>,
@@ -263,7 +264,8 @@ impl Joiner {
             let (rank, key) = *waiting.first()?;
             let state = lanes.get(&lane)?;
 
-            // A result that the lane cannot send yet would only take memory.
+            // If the lane has older batches to send first, the result of this job would only sit in
+            // memory.
             let is_next = state.oldest_backlog().is_none_or(|oldest| rank < oldest);
             let frees_memory = self.running > 0 || state.in_flight() > 0;
             let has_room = self.plain_bytes(memory, lane.broker).is_some();
@@ -273,8 +275,9 @@ impl Joiner {
         firsts.min()
     }
 
-    /// The room for the decompressed records of the next job. Only a single job may take the memory
-    /// that long polls wait for.
+    /// Returns how many bytes of decompressed records the next job may use, or `None` if too little
+    /// memory is free. While another job is running, the memory that long-polling Fetch requests
+    /// need is left free.
     fn plain_bytes(&self, memory: &Memory, broker: BrokerId) -> Option<usize> {
         let kept = if self.running > 0 {
             memory.poll_bytes()
@@ -285,8 +288,8 @@ impl Joiner {
         (bytes >= FEWEST_PLAIN_BYTES).then_some(bytes.min(PLAIN_BYTES))
     }
 
-    /// Gives the partition's next batches to a worker. `None` without memory, or without two
-    /// batches.
+    /// Gives the partition's next batches to a worker. `None` if memory is short, or if fewer than
+    /// two batches can be joined.
     fn send(
         &self,
         partition: &Partition,
@@ -469,7 +472,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn compressed_batches_are_not_joined_without_memory_or_after_the_queue_is_dropped() {
+    async fn compressed_batches_are_not_merged_without_memory_or_after_the_queue_is_dropped() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let queue_two = |harness: &mut Harness| {
@@ -491,7 +494,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_are_joined_up_to_the_next_hole_if_memory_is_available() {
+    async fn batches_are_merged_up_to_the_next_offset_hole_if_memory_is_available() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         for _ in 0..3 {
@@ -510,7 +513,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_batches_below_the_size_limit_of_their_codec_are_joined() {
+    async fn only_batches_below_the_size_limit_of_their_codec_are_merged() {
         for (codec, bytes, batches) in [
             (Codec::None, 130_000, 2),
             (Codec::None, 140_000, 1),

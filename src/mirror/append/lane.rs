@@ -32,11 +32,11 @@ pub(super) struct ProduceLane {
     in_flight: usize,
     /// The requests in flight that wait for the followers.
     replicating: usize,
-    /// Partitions that may have something to send.
+    /// The caught-up partitions that may have something to send, in the order in which they send.
     listed: VecDeque<PartitionKey>,
-    /// Like `listed`, for partitions with a backlog. They come last, and only as fast as `back_off`
-    /// allows. The oldest Fetch response is appended first, because its memory is freed only after
-    /// its last batch.
+    /// Like `listed`, for partitions with a backlog, each with the serial number of its Fetch
+    /// response. They come last, and only as fast as `back_off` allows. The oldest Fetch response
+    /// is appended first, because its memory is freed only after its last batch.
     backlogs: BTreeSet<(u64, PartitionKey)>,
     back_off: LaneBackOff,
 }
@@ -76,12 +76,12 @@ impl ProduceLane {
         &mut self.back_off
     }
 
-    /// The partitions that have no backlog.
+    /// The queued partitions that have no backlog.
     pub(super) fn listed(&self) -> &VecDeque<PartitionKey> {
         &self.listed
     }
 
-    /// The number of the oldest response whose partition is listed with a backlog.
+    /// The serial number of the oldest Fetch response among the queued partitions with a backlog.
     pub(super) fn oldest_backlog(&self) -> Option<u64> {
         self.backlogs.first().map(|(serial, _)| *serial)
     }
@@ -93,8 +93,9 @@ impl ProduceLane {
     pub(super) fn list(&mut self, partition: &Partition) {
         let is_behind = partition.unfetched() > 0 || partition.queue().is_backlog();
         match partition.queue().front() {
-            // Thousands of small backlogs strain a broker as a large backlog does. A failover does
-            // not back off.
+            // A partition with even a small backlog is throttled, because thousands of small
+            // backlogs strain a broker as a large one does. `is_copied` exempts partitions that are
+            // not in the state MIRRORING, so that a failover is never slowed down.
             Some(Entry::Batch(first))
                 if (is_behind || first.reservation.is_backlog()) && partition.is_copied() =>
             {
@@ -113,10 +114,12 @@ impl ProduceLane {
     }
 
     /// Whether another request may be sent. While a request waits for the followers, the broker
-    /// reads nothing more from its connection. So with acks=1, the lane for partitions with holes
-    /// holds back its next batches and sends them in one request afterwards.
+    /// reads nothing more from its connection. With acks=1, that happens on the lane for partitions
+    /// with *holes* (offsets without a record, filled with control batches). That lane therefore
+    /// collects its next batches, and sends them in one request afterwards.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
-        // An overlapped batch must not queue up in the connection, where it can no longer be
+        // This lane is for batches that are sent while earlier control batches are still
+        // replicating. Such a batch must not queue up in the connection, where it can no longer be
         // cancelled.
         if self.key.is_for_overlap() {
             return self.in_flight == 0;
@@ -131,7 +134,8 @@ impl ProduceLane {
         connection.is_some_and(|connection| connection.throttled_until().is_some())
     }
 
-    /// The connection, if partitions wait for it. Connects if there is none.
+    /// Returns the connection if partitions are waiting to send. Starts connecting if there is
+    /// none.
     pub(super) fn connection(&mut self, cx: &Context, effects: &mut Effects) -> Option<Connection> {
         self.notice_loss();
         if self.is_empty() {
@@ -153,7 +157,7 @@ impl ProduceLane {
         self.connection.clone()
     }
 
-    /// False if the connection has failed.
+    /// Takes the result of a connection attempt. Returns false if it has failed.
     pub(super) fn connected(
         &mut self,
         connection: Result<Connection, ConnectError>,
@@ -196,8 +200,8 @@ impl ProduceLane {
         self.notice_loss();
     }
 
-    /// After any lost connection, even an idle one, the lane's partitions recheck the leader's log
-    /// before they send again.
+    /// Drops and counts a connection that is no longer usable. After any lost connection, even an
+    /// idle one, the lane's partitions recheck the leader's log before they send again.
     fn notice_loss(&mut self) {
         let lost = self
             .connection

@@ -32,7 +32,8 @@ pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects:
     }
 }
 
-/// A deposed leader does not respond. The batches that were sent to it have an unknown outcome.
+/// Stops waiting for the responses of a former leader, which may never come. The batches that were
+/// sent to it are treated as having an unknown outcome.
 pub(crate) fn give_up_responses(partition: &mut Partition, effects: &mut Effects) {
     for first_offset in partition.machine().unanswered() {
         partition.late_requests_mut().batch_lost(Instant::now());
@@ -42,7 +43,8 @@ pub(crate) fn give_up_responses(partition: &mut Partition, effects: &mut Effects
     }
 }
 
-/// The machine has found that the leader's log ends at `cursor`.
+/// Called when the partition's append state machine has found that the leader's log ends at
+/// `cursor`. Counts the cause, and continues appending from there.
 pub(crate) fn resumed(partition: &mut Partition, cursor: i64, cx: &Context, effects: &mut Effects) {
     let cause = match partition.machine().resume_cause() {
         ResumeCause::Started => "started",

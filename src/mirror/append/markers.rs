@@ -1,6 +1,6 @@
-//! Fills holes on the destination with control batches, using WriteTxnMarkers requests. Each
-//! control batch takes up one offset and is invisible to consumers, so the next record gets the
-//! same offset as on the source.
+//! Fills *holes*, the offsets at which the source has no record to copy, with control batches
+//! (*fillers*) on the destination, using WriteTxnMarkers requests. Each control batch takes up one
+//! offset and is invisible to consumers, so the next record gets the same offset as on the source.
 //!
 //! All waiting partitions of a broker share one request, and new batches wait for the next one.
 //! Wide holes use a separate connection, so that they never delay a small hole.
@@ -48,7 +48,8 @@ pub(super) struct Fillers {
 }
 
 impl Fillers {
-    /// From now on the partition counts these control batches as sent.
+    /// Creates the entry for `count` control batches. From now on the partition counts them as
+    /// sent.
     pub(super) fn begin(
         partition: &mut Partition,
         producer_epoch: ProducerEpoch,
@@ -106,10 +107,10 @@ impl Markers {
         queue.waiting.push_back(fillers);
     }
 
-    /// Sends the next request of each lane that has none in flight. Control batches have no
-    /// sequence number, so the broker cannot reject an outdated one. Batches of replaced append
-    /// machines are therefore dropped here, and so are all batches if another process may own the
-    /// partitions.
+    /// Sends the next request on each connection that has none in flight. Control batches have no
+    /// sequence number, so the broker cannot reject an outdated one. Outdated batches are therefore
+    /// dropped here: those of a partition whose append state machine has been replaced since, and
+    /// all batches if the partitions may have been reassigned to another process.
     pub(crate) fn send(
         &mut self,
         partitions: &mut Partitions,
@@ -122,7 +123,9 @@ impl Markers {
             }
 
             let may_decide = cx.parts.group.lease().may_decide();
-            // The queue is checked before the next request, not at every response of the mirror.
+            // While a request is in flight, skip the search for outdated batches. It is needed only
+            // before the next request, and this function runs after every response that the mirror
+            // receives.
             if queue.in_flight && may_decide {
                 continue;
             }
@@ -225,7 +228,8 @@ fn without_response(error: &RequestError) -> FillResponse {
     }
 }
 
-/// Builds the request, without the fillers whose permit has been revoked.
+/// Builds the request. It leaves out the fillers of partitions that this process may no longer
+/// write to, which their `permit` shows.
 pub(super) fn request<'f>(sent: impl IntoIterator<Item = &'f Fillers>) -> WriteTxnMarkersRequest {
     let permitted = sent
         .into_iter()
@@ -323,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_fillers_share_a_request_up_to_a_limit() {
+    fn control_batches_of_waiting_partitions_share_a_request_up_to_a_limit() {
         for (counts, requests) in [
             (vec![], vec![]),
             (vec![1; 200], vec![200]),
@@ -337,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_gets_its_own_response() {
+    fn each_partition_gets_its_own_result_from_a_write_txn_markers_response() {
         let sent: Vec<_> = [(0, 1), (1, 2), (2, 1), (3, 1)]
             .map(|(index, count)| fillers(index, count))
             .into();
@@ -404,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_omits_fillers_whose_permit_was_revoked() {
+    fn a_request_omits_control_batches_whose_permission_to_write_was_revoked() {
         let outdated = Fillers {
             permit: WritePermits::default().issue(&owner_of(0)),
             ..fillers(0, 3)

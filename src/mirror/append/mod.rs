@@ -80,7 +80,7 @@ impl Appenders {
         self.due.insert(key);
     }
 
-    /// Wakes the lanes in which partitions wait.
+    /// Marks the lanes that have waiting partitions as due to send.
     pub(super) fn wake_waiting(&mut self) {
         let waiting = self.lanes.iter().filter(|(_, lane)| !lane.is_empty());
         self.due.extend(waiting.map(|(key, _)| *key));
@@ -99,7 +99,7 @@ impl Appenders {
         self.rate_limit.reason()
     }
 
-    /// The lanes that slow down their backlogs.
+    /// The lanes that currently slow down catch-up, to protect the broker's other producers.
     pub(super) fn backing_off(&self) -> BTreeSet<LaneKey> {
         let active = self
             .lanes
@@ -108,8 +108,8 @@ impl Appenders {
         active.map(|(key, _)| *key).collect()
     }
 
-    /// Notes the lost connections of the partition's lane. Call it before the machine reads the
-    /// leader's log.
+    /// Stores in the partition how often its lane has lost its connection so far, so that a later
+    /// loss can be detected. Call it before the append machine reads the leader's log.
     pub(super) fn note_losses(&self, partition: &mut Partition, cx: &Context) {
         if let Some(key) = partition.lane(cx) {
             let losses = self.lanes.get(&key).map_or(0, ProduceLane::losses);
@@ -196,7 +196,8 @@ impl Appenders {
             let replicated_bytes = replicated.send(lane, &connection, Acks::All, cx, effects);
 
             partitions.each(&holes, |partition| {
-                // The first hole moves the partition to another lane.
+                // A hole is a range of offsets without records. Filling its first one moves the
+                // partition to another lane.
                 if holes::fill(partition, cx, effects) {
                     self.note_losses(partition, cx);
                 }
@@ -304,8 +305,8 @@ fn handle_outcome(
 ) {
     let metrics = &cx.parts.metrics;
     match outcome.response {
-        // The joined batches are retried one by one. The faulty one is then rejected again, and
-        // counted.
+        // The rejected batch was merged from several source batches, which are now retried one by
+        // one. The faulty one is then rejected again, and counted at that point.
         Response::Refused(_) if sent.is_joined => {
             let message = outcome.message.as_deref().or_else(|| outcome.code.name());
             bulk::refused(partition, message.unwrap_or("unknown error"), cx);
@@ -380,11 +381,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_partition_does_not_wait_in_the_lane_of_its_deposed_leader() {
+    async fn a_partition_appends_to_its_new_leader_without_waiting_for_the_old_one() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let batch = Empties::default().batch(10, 20, usize::MAX, 0).unwrap();
-        // The lanes of a harness never connect, so they send nothing, as to a frozen broker.
+        // The lanes of a test harness never connect, so they send nothing. That simulates a frozen
+        // broker.
         harness.fetched(key, response(20, 20, vec![batch]));
         let old = harness.lane(key);
         harness.lead(Side::Destination, 2, 2);

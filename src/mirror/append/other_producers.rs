@@ -66,7 +66,8 @@ fn read_ends(leader: BrokerId, partitions: &[TopicPartition], cx: &Context, effe
         Response::Others(OthersResponse::Ends {
             leader,
             sum: ends.iter().fold(0, |sum, ((), end)| end.wrapping_add(sum)),
-            // The leader of a full sample can have more partitions.
+            // A sample has at most `SAMPLE` partitions. If it is full, the broker may lead further
+            // partitions that were not read.
             is_complete: ends.len() == count && count < SAMPLE,
         })
     });

@@ -1,6 +1,7 @@
-//! Fills holes with control batches without waiting for their replication (an *overlap*), for
-//! partitions that would otherwise fall behind. WriteTxnMarkers responds only once the followers
-//! have the batches, so this polls the leader's log end offset to see when they are appended.
+//! Fills *holes* (offsets without a record) with control batches without waiting for their
+//! replication, for partitions that would otherwise fall behind. This is called an *overlap*.
+//! WriteTxnMarkers responds only once the followers have the batches, so this polls the leader's
+//! log end offset to see when they are appended.
 //!
 //! A broker reads nothing from a connection while a request waits for the followers. So each
 //! pending request has its own connection, and all waiting partitions of a broker share the next
@@ -41,6 +42,7 @@ struct Hole {
     fillers: Fillers,
     offsets: Range<i64>,
     leader_epoch: LeaderEpoch,
+    /// After this time, the control batches are no longer sent.
     send_before: Instant,
     outcome: OverlappedFill,
 }
@@ -58,6 +60,7 @@ impl Hole {
 #[derive(Debug, Default)]
 struct BrokerQueue {
     waiting: Vec<Fillers>,
+    /// A request is on its way, and the log end offsets have not shown its outcome yet.
     has_undecided_request: bool,
     busy_connections: BTreeSet<u8>,
 }
@@ -232,7 +235,8 @@ struct Connections {
 }
 
 impl Connections {
-    /// `None` if the broker is unreachable, or throttles one of them.
+    /// Gets the connections for WriteTxnMarkers and for reading log end offsets. `None` if the
+    /// broker is unreachable, or throttles one of them.
     async fn open(cluster: &Cluster, broker: BrokerId, number: u8) -> Option<Self> {
         let markers = cluster.for_overlap(broker, OverlapLane::Markers(number));
         let log_ends = cluster.for_overlap(broker, OverlapLane::LogEnds);
@@ -249,7 +253,8 @@ impl Connections {
 
         for hole in holes.iter_mut().filter(|hole| !hole.is_filled()) {
             hole.outcome = OverlappedFill::Unknown;
-            // The reset keeps a retransmission from delivering the request later.
+            // Closing resets the TCP connection, so that no retransmission can deliver the request
+            // later.
             self.markers.close();
         }
     }

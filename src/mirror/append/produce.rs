@@ -34,8 +34,9 @@ use crate::response::{BatchOutcome, Produced, Response, SentBatch};
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
-/// On the lane for fillers, a request takes no further batch once it covers this many offsets. With
-/// its last batch, it covers at most twice as many.
+/// *Fillers* are placeholder records for offsets at which the source has no record. On the lane
+/// that carries them, a request takes no further batch once it covers this many offsets. With its
+/// last batch, it covers at most twice as many.
 const FILL_OFFSETS: i64 = 200_000;
 
 /// The next requests of a lane, while they are put together.
@@ -45,18 +46,20 @@ pub(super) struct PendingRequests {
     pub(super) normal: Request,
     /// With acks=all.
     pub(super) replicated: Request,
-    /// Partitions whose next entry is a hole.
+    /// Partitions whose next queue entry is not a batch but a *hole*, a range of offsets without
+    /// records.
     pub(super) holes: Vec<PartitionKey>,
 }
 
-/// The batches that workers prepare for all lanes.
+/// The jobs on worker threads that merge or encode batches, for all lanes.
 #[derive(Debug, Default)]
 pub(super) struct Jobs {
     pub(super) joiner: Joiner,
     pub(super) encoder: Encoder,
 }
 
-/// Takes the next batch of every listed partition that may send a batch.
+/// Builds the next requests of a lane. Takes the next batch of every partition that is queued on
+/// the lane and may send one.
 pub(super) fn draft(
     lane: &mut ProduceLane,
     jobs: &mut Jobs,
@@ -91,7 +94,8 @@ pub(super) fn draft(
             request_bytes
         };
         let drafted_bytes = draft.normal.bytes.saturating_add(draft.replicated.bytes);
-        // The last quarter of a request is too small for a joined batch.
+        // Stop once the request is three quarters full. The rest is too small for a batch that is
+        // merged from several.
         let has_room = drafted_bytes < limit_bytes - limit_bytes / 4
             && (!is_for_fills || drafted_offsets <= FILL_OFFSETS);
         if !has_room {
@@ -145,7 +149,9 @@ pub(super) fn draft(
         };
 
         if partition.machine().is_overlapping() {
-            // If the overlap pauses, the machine checks the log instead of taking the batch.
+            // The partition is *overlapping*: it appends while earlier control batches are still
+            // replicating. This call may pause that. The state machine then checks the leader's log
+            // instead of taking the batch.
             partition.continue_overlap(cx);
         }
         match partition.append(&span, wants_acks_all(partition, cx), now_ms) {
@@ -174,7 +180,8 @@ pub(super) fn draft(
     draft
 }
 
-/// False if the partition must move to another lane, or resume first.
+/// True if the partition may send on this lane now. Otherwise it is moved to another lane, or made
+/// to reread the leader's log because this lane has lost its connection since the last read.
 fn may_use(lane: &ProduceLane, partition: &mut Partition, effects: &mut Effects) -> bool {
     let is_overlapping = partition.machine().is_overlapping();
     if is_overlapping != lane.key().is_for_overlap() {
@@ -182,7 +189,8 @@ fn may_use(lane: &ProduceLane, partition: &mut Partition, effects: &mut Effects)
         return false;
     }
 
-    // An overlap has just seen the leader's log, so an earlier loss of its connection is harmless.
+    // An overlapping partition has just read the end of the leader's log, so an earlier loss of its
+    // connection is harmless.
     if !is_overlapping && partition.destination().lane_losses() != lane.losses() {
         partition.drive(effects, AppendMachine::leader_moved);
         return false;
@@ -191,7 +199,9 @@ fn may_use(lane: &ProduceLane, partition: &mut Partition, effects: &mut Effects)
 }
 
 fn wants_acks_all(partition: &Partition, cx: &Context) -> bool {
-    // Without an overlap, a hole waits for the high watermark in any case.
+    // Unless the partition is overlapping, a hole is filled only after the high watermark has
+    // passed the batch before it. That batch must be replicated in any case, so it is sent with
+    // acks=all.
     let precedes_wait = partition.destination().has_holes()
         && partition.queue().hole_follows()
         && !partition.machine().is_overlapping();
@@ -217,8 +227,8 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// Adds the first queued batch of a partition, with the header that its machine gives it. The
-    /// record bytes are not copied.
+    /// Adds the first queued batch of a partition, with the producer ID, epoch and sequence number
+    /// that its append state machine gives it. The record bytes are not copied.
     fn add(&mut self, partition: &Partition, send: append::Send, is_backlog: bool) {
         let Some(Entry::Batch(queued)) = partition.queue().front() else {
             return;

@@ -52,7 +52,8 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Queues a read of the log end or of the producer, as the machine's `effect` says.
+    /// Queues a read of the log end offset or of the producer state, whichever `effect` asks for.
+    /// The effect comes from the partition's append state machine.
     pub(crate) fn queue(
         &mut self,
         partition: &mut Partition,
@@ -158,8 +159,9 @@ impl Reads {
     }
 }
 
-/// Returns the log end offset, if it was read from the current leader. A deposed leader may not
-/// know about its successor, and control batches go to the successor, whose log may differ.
+/// Returns the log end offset, but only if it was read from the current leader. A former leader may
+/// respond without knowing that it has been replaced. The control batches that fill empty offsets
+/// would then go to the new leader, whose log may end elsewhere.
 pub(crate) fn log_end_read(
     partition: &mut Partition,
     end: Option<EndRead>,
@@ -183,7 +185,7 @@ async fn read_ends(
         .map(|query| (query.tag, (query.partition, query.leader_epoch)))
         .unzip();
 
-    // The log end comes first, so the high watermark is not older.
+    // The log end offset is read first, so that the high watermark is at least as recent.
     let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
     let ends = LogEnds::new(&cluster, Lane::Control, timeout, kinds);
     let mut responses = ends.at(broker, &partitions).await.into_iter();
@@ -242,7 +244,7 @@ async fn read_producers(
 pub(crate) async fn read_producer_expiration(destination: TimedCluster) -> Option<Duration> {
     let TimedCluster { cluster, timeout } = destination;
     loop {
-        // `sync` reports that the cluster cannot be reached.
+        // Nothing is logged here, because the `sync` job already reports an unreachable cluster.
         let Ok(metadata) = cluster.refresh(Topics::Named(Vec::new())).await else {
             sleep(RETRY_PAUSE).await;
             continue;

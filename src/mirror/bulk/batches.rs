@@ -1,5 +1,6 @@
 //! Prepares the next batch of a partition during a *bulk fill*, which fills the holes of a
-//! compacted topic with keyless records (*fillers*) that the log cleaner removes later.
+//! compacted topic (offsets without a record) with keyless records (*fillers*) that the log cleaner
+//! removes later.
 //!
 //! It replaces the holes and batches at the front of the queue with one batch that includes the
 //! fillers, and holds back the entries that the fill does not allow yet. `append` sends the batch.
@@ -17,18 +18,19 @@ use crate::effects::Effects;
 use crate::memory::Memory;
 use crate::partition::{Entry, Partition, Queued};
 
-/// The maximum number of entries in one batch. A queue without holes is searched this far for each
-/// request.
+/// The maximum number of queue entries that go into one batch. It also bounds the search for a
+/// hole, which a queue without holes repeats for each request.
 const MAX_ENTRIES: usize = 4_096;
 
-/// What a lane does with the first entry of a queue.
+/// What the sender on a destination connection (a *lane*) does with the first entry of a
+/// partition's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrontAction {
     /// The lane appends the entry as usual.
     Append,
     /// The lane comes back to the partition with its next request.
     Postpone,
-    /// The lane skips the partition. A response or the next tick schedules it again.
+    /// The lane skips the partition. A response or the next timer tick schedules it again.
     Skip,
 }
 
@@ -88,17 +90,19 @@ pub(crate) fn prepare_front(
 
     let reservation = Arc::new(memory.reserve_for(broker, filled.batch.bytes.len()));
     let mut queued = Queued::new(filled.batch, reservation);
-    // If a single source batch is rejected, the append machine blames a record and fails the
-    // partition. So a batch with fillers always counts as several.
+    // If a batch that counts as one source batch is rejected, the append state machine blames a
+    // source record and fails the partition. Here the fillers may be the cause, so a batch with
+    // fillers always counts as several.
     queued.span.batches = filled.batches.max(2);
     queued.fillers = filled.fillers;
     partition.queue_mut().replace_front(queued);
     FrontAction::Append
 }
 
-/// The number of queue entries that the next batch can cover. They end with a source batch, or with
-/// the fill's last hole after such a batch. So a record follows or accompanies all fillers, and the
-/// cleaner leaves no empty batch at the end of a segment.
+/// Returns the number of queue entries that the next batch can cover. They end with a source batch,
+/// or with the fill's last hole after such a batch. So fillers never stand alone: a real record is
+/// in the same batch or follows. Otherwise the cleaner could leave an empty batch at the end of a
+/// segment.
 fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
     let mut count = 0;
     for (index, entry) in partition.queue().entries().take(MAX_ENTRIES).enumerate() {
@@ -117,14 +121,17 @@ fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool)
     count
 }
 
-/// True if this process may append fillers. A gap is recorded first, because the next owner could
-/// not tell a filled gap from a hole.
+/// True if this process may append fillers. The partition must still be assigned to it. Also, any
+/// *gap* (records that the source deleted before they were mirrored) must already be saved in the
+/// state topic. Once a gap is filled, a process that mirrors the partition later could not tell
+/// this data loss from a harmless hole.
 fn may_fill(partition: &Partition, cx: &Context) -> bool {
     cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap()
 }
 
-/// Lets only the append at `offset` through, which closes the segment. With `segment.ms=1` every
-/// append makes a segment, so a hole gets only one control record here.
+/// Lets only the append at `offset` through, which rolls the last segment with fillers. The topic
+/// has `segment.ms=1` at this stage, so every append starts a segment. A hole therefore gets only
+/// one control record here.
 fn close_segment(
     partition: &mut Partition,
     offset: i64,
@@ -147,7 +154,8 @@ fn close_segment(
     FrontAction::Skip
 }
 
-/// The destination has rejected a batch that may contain fillers.
+/// Called when the destination has rejected a batch that may contain fillers. Warns if repeated
+/// rejections end the bulk fill.
 pub(crate) fn refused(partition: &mut Partition, message: &str, cx: &Context) {
     if partition.bulk_mut().refused(message) {
         let name = partition.name();

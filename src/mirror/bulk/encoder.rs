@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_is_encoded_again_if_its_hole_or_its_size_has_changed() {
+    async fn a_batch_is_encoded_again_if_the_offsets_to_fill_or_the_size_limit_have_changed() {
         for (hole_end, batch_bytes, jobs, fillers) in
             [(50, 999, 1, 40), (30, 999, 2, 20), (50, 900, 2, 40)]
         {
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_finished_job_is_dropped_when_no_bulk_fill_needs_it_but_a_running_one_is_kept() {
+    async fn an_unneeded_encoding_job_is_dropped_only_after_it_has_completed() {
         let mut harness = Harness::new();
         let mut encoder = Encoder::default();
         let key = harness.mirroring(10);

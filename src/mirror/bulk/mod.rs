@@ -3,8 +3,8 @@
 //!
 //! The state machine [`Bulk`](truemirror_domain::partition::Bulk) decides the stages. This module
 //! sends its requests: it *checks* that a fill is safe, *observes* whether the brokers have applied
-//! a stage's topic configs, and *scans* the replicas for remaining fillers. The mirror's
-//! coordinator changes the configs, based on the recorded stages.
+//! a stage's topic configs, and *scans* the replicas for remaining fillers. The process that
+//! coordinates the mirror changes the configs, based on the stages in the state topic.
 
 mod batches;
 mod check;
@@ -44,14 +44,15 @@ const MAX_SCANS: usize = 2;
 #[derive(Debug, Default)]
 pub(super) struct BulkFills {
     checks: BTreeMap<Arc<str>, Vec<Candidate>>,
-    /// By topic and number of the stage.
+    /// The pending observations, by topic and stage number.
     observations: BTreeMap<(Arc<str>, i8), Observation>,
     /// At most one entry for each replica.
     scans: VecDeque<QueuedScan>,
     running_scans: usize,
-    /// The brokers whose cleaner has left fillers. No further fill relies on them.
+    /// The brokers whose log cleaner has failed to remove fillers. No new bulk fill starts for a
+    /// partition with a replica on one of them.
     stuck_brokers: BTreeSet<BrokerId>,
-    /// The last value of the metric.
+    /// The last value written to the metric `cleaner_stuck`.
     stuck_partitions: Option<usize>,
 }
 
@@ -129,7 +130,9 @@ impl BulkFills {
     fn queue_check(&mut self, partition: &mut Partition, cx: &Context, effects: &mut Effects) {
         let (tag, name) = partition.target();
 
-        // A fill that has begun needs only its horizon, and goes on while a broker restarts.
+        // The replicas are checked only before a fill starts. A fill that has begun needs the check
+        // only to learn the latest timestamp that its segments may contain, and goes on while a
+        // broker restarts.
         let has_begun = partition.fill_stage() != FillStage::None;
         let replicas = match cx.parts.destination.leaders().partition(&name) {
             Some(metadata) if !has_begun => metadata.replicas.clone(),
@@ -311,7 +314,8 @@ fn warn_of_blocker(partition: &Partition, cx: &Context) {
     );
 }
 
-/// Warns about what a stopped fill leaves behind. `stage` is the next stage.
+/// Warns about what a fill leaves behind in the log if it ends early, for example because a
+/// failover stops mirroring. `stage` is the next stage.
 fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     let mirror = &cx.name;
     let name = partition.name();
@@ -399,7 +403,8 @@ fn start_scan(
     let TimedCluster { cluster, timeout } = cx.destination();
     let end = range.end;
 
-    // The mirror's task must not wait while batches are decompressed.
+    // The scan runs on a separate task, because the mirror's task must not wait while batches are
+    // decompressed.
     let mut task = JoinSet::new();
     task.spawn(async move {
         let scan = first_filler(&cluster, &name, topic_id, broker, range, timeout);

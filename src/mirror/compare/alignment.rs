@@ -31,16 +31,18 @@ use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 use crate::timed_cluster::TimedCluster;
 
-/// The maximum number of comparisons at the same time for one pair of leaders. The limit is for
-/// each pair, so that a slow broker does not delay the comparisons of others.
+/// The maximum number of concurrent comparisons for one combination of a source leader and a
+/// destination leader. Each combination has its own limit, so that a slow broker does not delay the
+/// comparisons of others.
 const AT_ONCE: usize = PARTITIONS_AT_ONCE;
 
-/// The comparison with an empty copy needs only the ends of both logs, and all partitions share the
-/// requests for them.
+/// The limit if the destination's log is empty. It is much higher, because such a comparison needs
+/// only the start and end offsets of both logs, and all partitions share the requests for them.
 const EMPTY_AT_ONCE: usize = 1_000;
 
-/// The reason of a partition whose topic is
-/// [outdated](truemirror_domain::topics::desired::TopicSet::outdated).
+/// Why a partition waits if its topic is
+/// [outdated](truemirror_domain::topics::desired::TopicSet::outdated): mirroring of the topic has
+/// been started again, and its metadata has not been reread since.
 const NOT_LISTED: &str = "waiting for both clusters to list the topic";
 
 #[derive(Debug, Default)]
@@ -50,7 +52,7 @@ pub(crate) struct Aligner {
     tails: Tails,
 }
 
-/// The comparisons between one pair of leaders.
+/// The comparisons between one source leader and one destination leader.
 #[derive(Debug, Default)]
 struct Comparisons {
     waiting: VecDeque<Waiting>,
@@ -67,7 +69,7 @@ struct Waiting {
 }
 
 impl Aligner {
-    /// The destination's log ends at `end`.
+    /// Queues the comparison of a partition whose log on the destination ends at `end`.
     pub(crate) fn queue(
         &mut self,
         partition: &mut Partition,
@@ -80,11 +82,12 @@ impl Aligner {
         }
 
         if partition.is_fencing() {
-            // All records that the destination has when the fence is written stay there.
+            // Mirroring of the partition is in the last steps of being stopped. All records that
+            // the destination has by then stay there, so no comparison is needed.
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));
         } else if let Some(pair) = partition.source().fetcher() {
-            // A copy that was stopped while it was empty also reads the ends of the other
-            // partitions of its topic.
+            // The higher limit does not apply if earlier mirroring was stopped while the log was
+            // empty. That comparison also reads the end offsets of the topic's other partitions.
             let needs_only_ends = end == 0 && partition.newest_turn(cx).stopped_end() != Some(0);
             let at_once = if needs_only_ends {
                 EMPTY_AT_ONCE
@@ -135,8 +138,8 @@ impl Aligner {
         }
     }
 
-    /// Handles the result of a comparison. `partition` is `None` if its append machine has been
-    /// replaced since.
+    /// Handles the result of a comparison. `partition` is `None` if its append state machine has
+    /// been replaced since, which makes the result outdated.
     pub(crate) fn aligned(
         &mut self,
         pair: FetcherKey,
@@ -172,8 +175,9 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
         return Some("the offsets of mirror.topics.start are not recorded yet".to_owned());
     }
 
-    // A comparison would take fillers for records, and a first copy would not see its prefix and
-    // its holes.
+    // The source topic may itself be the destination of another mirror, which may still have
+    // placeholder records in it to keep offsets identical. A comparison would take them for real
+    // records, and an initial copy would not see which offsets are really empty.
     let mirror = cx
         .upstream
         .filling(partition.name(), partition.source_topic_id())?;
@@ -223,8 +227,9 @@ fn send_together(
                 _ => None,
             };
 
-            // Report a difference immediately. The repair does its own waiting for open
-            // transactions.
+            // Open transactions on the destination delay only the result "equal". A difference is
+            // reported immediately, because the repair that removes it waits for open transactions
+            // itself.
             let alignment = match (align(request, bounds).await, cause_to_wait) {
                 (Alignment::Equal(_), Some(cause)) => Alignment::Unavailable(cause),
                 (alignment, _) => alignment,
@@ -268,8 +273,10 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
     }
 }
 
-/// Consumers of the copy may have read the damage, so no repair removes it before an operator knows.
-/// After `recover`, it is a difference like any other.
+/// Builds the result for an append that has landed at the wrong offset. Consumers of the
+/// destination may have read the wrong records, so the result has no offset at first, which
+/// prevents an automatic repair. Once an operator has run `truemirror recover`, it is a difference
+/// like any other.
 fn misplaced(partition: &Partition, offsets: UnconfirmedOffsets) -> Comparison {
     let mut reason = Reason::new(
         Code::MisplacedAppend,

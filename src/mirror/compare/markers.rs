@@ -17,11 +17,13 @@ use truemirror_kafka::offsets::transactions::{TransactionsError, describe_wait, 
 use truemirror_verify::alignment::Request;
 use truemirror_verify::bounds::{Bounds, TIMEOUT};
 
-/// The comparisons that begin within this time share one request to each broker. Only a client that
-/// is alive can open a transaction meanwhile, and no check excludes such a client.
+/// Comparisons that begin within this time share one request to each broker. A transaction that
+/// begins meanwhile is missed. But only a running client can begin one, and it could do so after
+/// any check, however recent.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
-/// The markers that the destination's coordinators will write, or why they are unknown.
+/// The transaction markers that the destination's transaction coordinators have yet to write, or
+/// why they are unknown.
 pub(super) type PendingMarkers = Result<Arc<[PendingMarker]>, TransactionsError>;
 
 type Lookup = Shared<BoxFuture<'static, PendingMarkers>>;
@@ -33,7 +35,8 @@ pub(super) struct MarkerLookups {
 }
 
 impl MarkerLookups {
-    /// The lookup that comparisons starting now should use.
+    /// Returns the lookup that comparisons starting now should use: the latest one if it is recent
+    /// enough, or else a new one.
     pub(super) fn ask(&mut self, destination: &Cluster) -> Lookup {
         if let Some((asked_at, lookup)) = &self.latest
             && asked_at.elapsed() < SHARED_FOR
@@ -50,13 +53,14 @@ impl MarkerLookups {
 }
 
 /// True if mirroring is about to continue a log that clients have used since it was last mirrored.
-/// A stop never waits for their transactions.
+/// False while mirroring is being stopped for a switch or failover, which never waits for their
+/// transactions.
 pub(super) fn follows_clients(request: &Request) -> bool {
     request.common.fact.is_some() && request.common.adopted_below.is_none() && !request.is_stopping
 }
 
-/// Why the copy may not begin although both logs are equal. `bounds` must have been read after
-/// `markers`.
+/// Returns why mirroring may not begin although both logs are equal, if there is a reason. `bounds`
+/// must have been read after `markers`.
 pub(super) fn cause_to_wait(
     destination: &Cluster,
     request: &Request,
@@ -77,8 +81,8 @@ pub(super) fn cause_to_wait(
         return Some(describe_wait(destination, marker));
     }
 
-    // A marker can have landed after the end of the log was read, and before the coordinators
-    // responded.
+    // A marker may have been written after the end of the log was read, but before the transaction
+    // coordinators responded. It is then no longer pending, and only the grown log reveals it.
     let has_grown = bounds.destination_last_stable_offset() > request.destination_log_end_offset;
     has_grown.then(|| format!("{partition} grew on the destination during the comparison"))
 }

@@ -1,4 +1,5 @@
-//! Checks the end of a destination log for *unconfirmed* offsets before it is compared or stopped.
+//! Checks the end of a destination log for *unconfirmed* offsets, before it is compared with the
+//! source or mirroring of it is stopped.
 //!
 //! To go faster, some appends are sent without waiting for earlier ones to replicate. If two leader
 //! elections happen while such an append is in flight, it can land at the wrong offset. This file
@@ -34,7 +35,8 @@ pub(super) struct Tails {
 }
 
 impl Tails {
-    /// True if the comparison of a log with this `end` must wait for [`tail_read`].
+    /// Starts reading the last batches of a log that ends at `end`, if they may be misplaced.
+    /// Returns true in that case: the comparison must then wait for [`tail_read`].
     pub(super) fn delays_appends(
         &mut self,
         partition: &mut Partition,
@@ -73,7 +75,8 @@ fn may_be_misplaced(partition: &Partition, end: i64) -> bool {
         && leader.is_some_and(|(_, epoch)| epoch.0 >= ELECTIONS)
         && partition.machine().may_have_overlapped()
         && !partition.tail().is_known(end)
-        // The last request is then the stop's own control record.
+        // If stopping has already fixed the end of the mirrored records, the last request was the
+        // control record that stopping writes, not an append of records.
         && !partition.has_ended_copy()
 }
 
@@ -89,7 +92,8 @@ pub(crate) fn tail_read(
             debug!(partition = %partition.name(), error = %chain(&error), "cannot read the last records on the destination");
             return partition.drive(effects, |machine| machine.compared(Comparison::Unavailable));
         }
-        // No retry would help, and a failover must not hang. A comparison reports the error.
+        // No retry would help, and a failover must not hang. So treat all offsets that could be
+        // affected as unconfirmed. A later comparison reports the error.
         Err(_) => Some(UnconfirmedOffsets {
             first_offset: end.saturating_sub(MAX_OFFSETS).max(0),
             end_offset: end,

@@ -19,7 +19,7 @@ use crate::keys::Tag;
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 
-/// The size that one response of a broker should have.
+/// The size limit of one Fetch response for a sample.
 const FETCH_BYTES: i32 = 256 << 10;
 
 /// If a partition cannot be read for this long, it is compared later.
@@ -41,7 +41,8 @@ impl Verifier {
             .iter()
             .map(|partition| partition.metrics().bytes_mirrored.get());
         let bytes = mirrored.fold(0, u64::saturating_add);
-        // The sum falls when partitions have gone to another process.
+        // The sum can fall, because partitions that were reassigned to another process no longer
+        // count.
         let new_bytes = bytes.saturating_sub(std::mem::replace(&mut self.mirrored_bytes, bytes));
         self.allowance.earn(new_bytes, cx.parts.verify.percent);
     }
@@ -54,7 +55,8 @@ impl Verifier {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        // This many comparisons at a time give every partition a comparison within the interval.
+        // Run just enough comparisons at a time that every partition gets one within
+        // `verify.interval`, if each takes one timer tick.
         let ticks = cx.parts.verify.interval.as_millis() / TICK.as_millis();
         let at_once = partitions
             .len()
@@ -114,7 +116,8 @@ impl Verifier {
             return;
         };
 
-        // A report from before the machine was replaced says nothing about the present log.
+        // If the partition's append state machine has been replaced since the comparison began, its
+        // tag has changed, and the report says nothing about the present log.
         let report = if partition.tag() == tag { report } else { None };
         let is_read =
             |report: &PartitionReport| !matches!(report.outcome, Outcome::Unreadable { .. });

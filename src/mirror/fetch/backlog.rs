@@ -1,6 +1,7 @@
-//! Fetches the partitions that are lagging, in turns and on separate connections, so that the long
-//! poll for all other partitions stays small and fast. A partition has a *backlog* if its records
-//! did not fit into the long poll's response. `domain::throughput::fetch_sizes` sizes the requests.
+//! Fetches the partitions that are lagging, round-robin and on separate connections, so that the
+//! long poll for all other partitions stays small and fast. A partition has a *backlog* if its
+//! records did not fit into the long poll's response. `domain::throughput::fetch_sizes` sizes the
+//! requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,19 +26,21 @@ const PARTITIONS_PER_REQUEST: usize = 32;
 /// A request names all waiting partitions this often, so that their lag stays current.
 const ENDS_EVERY: Duration = Duration::from_secs(1);
 
-/// The partitions of a fetcher whose records did not fit into its response.
+/// The partitions with a backlog of one fetcher, which serves one source leader and one destination
+/// leader.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// Each member waits, or is in a request.
+    /// All partitions with a backlog. Each is either in `waiting` or in a request in flight.
     members: BTreeSet<PartitionKey>,
     waiting: VecDeque<PartitionKey>,
     idle: Vec<FetchConnection>,
     in_flight: usize,
     distance: Distance,
-    /// The overhead of the last response with batches. Without it, tiny batches would take the
-    /// memory that is meant for joining them.
+    /// The memory that queue entries needed on top of the batch bytes, in the last response with
+    /// batches. Requests shrink accordingly. Otherwise the entries of tiny batches would take the
+    /// memory that is meant for merging them.
     overhead: Overhead,
-    /// The bytes that all requests together could have, at the last request.
+    /// The budget for the records of all requests together, as of the last request.
     memory_bytes: usize,
     sent_at: Option<Instant>,
     all_sent_at: Option<Instant>,
@@ -60,7 +63,8 @@ impl Backlog {
         self.sent_at
     }
 
-    /// The round trip to the source, if more memory would make this backlog faster.
+    /// Returns the round-trip time to the source if it limits the catch-up, that is, if more memory
+    /// for requests in flight would make it faster.
     pub(super) fn limiting_round_trip(&self) -> Option<Duration> {
         (self.distance).limiting_round_trip(self.len(), self.memory_bytes, self.in_flight)
     }
@@ -99,8 +103,8 @@ impl Backlog {
         }
     }
 
-    /// Takes over the partitions whose records did not all fit into a long poll. The smallest
-    /// backlog is fetched first.
+    /// Adds the partitions whose records did not all fit into a long poll. The smallest backlog is
+    /// fetched first.
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
         let polled = polled.iter().filter_map(|entry| partitions.get(entry.key));
         let behind = polled.filter(|partition| {
@@ -192,8 +196,8 @@ impl Backlog {
         })
     }
 
-    /// Lets the partitions of a response wait for their next request. Returns those that go
-    /// back to the long poll.
+    /// Called after a response: queues the requested partitions that still have a backlog for
+    /// another request. Returns those that go back to the long poll.
     pub(super) fn end_fetch(
         &mut self,
         mut requested: Vec<Requested>,
@@ -205,7 +209,8 @@ impl Backlog {
             let partition = partitions.get(entry.key);
             let has_advanced = partition
                 .is_some_and(|partition| partition.queue().reading().offset > entry.offset);
-            // A broker fills its response in the order of the request.
+            // A broker fills its response in the order of the request. So a partition without
+            // records can have been crowded out only if an earlier partition has received some.
             is_filling |= has_advanced;
 
             let stays = is_filling && partition.is_some_and(|partition| partition.unfetched() > 0);

@@ -83,8 +83,9 @@ pub(super) fn enqueue(
             Some(Part::Hole(end_offset, epoch)) if !needs_worker => {
                 partition.push_hole(end_offset, epoch)
             }
-            // The whole response waits, so that the fill method for its first hole is chosen with
-            // all of its holes in view.
+            // If one batch needs a worker, all parts of the response go through the recoder and
+            // wait for it. The method for filling the first hole can then be chosen with all holes
+            // of the response in view.
             Some(part) => {
                 (next_offset, _) = part.end();
                 parts.push(part);
@@ -97,7 +98,9 @@ pub(super) fn enqueue(
     failure.map_or(Ok(()), |failure| Err(QueueError::Plan(failure)))
 }
 
-/// Handles corrupt data in a response: the partition is fetched again, or blocked at this offset.
+/// Handles corrupt data in a response. After a wrong checksum, the partition may be fetched again.
+/// Otherwise it is blocked: nothing from this offset on is queued, and it fails once the earlier
+/// batches have been appended.
 pub(super) fn handle_corrupt_batch(
     partition: &mut Partition,
     error: &BatchError,

@@ -40,11 +40,11 @@ use super::response::{FetchEnd, Recoded, Requested};
 /// How long a fetcher pauses after an early, empty response.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The wait of a long poll that leaves out a partition with a full queue or a backlog. The
-/// partition may return at any moment.
+/// The maximum wait of a long poll that leaves out a partition with a full queue or a backlog. It
+/// is short, because that partition may need to rejoin the long poll at any moment.
 const CROWDED_WAIT: Duration = Duration::from_millis(20);
 
-/// The partitions of a pair of leaders: their long poll and their backlog.
+/// The state of one fetcher: its partitions, their long poll and their backlog.
 #[derive(Debug)]
 struct FetcherState {
     members: BTreeSet<PartitionKey>,
@@ -77,8 +77,8 @@ pub(super) struct FetchedRecords {
     frame_bytes: usize,
 }
 
-/// The memory of the queue entries for the batches of a response. An entry is larger than a batch
-/// with one short record.
+/// The memory of the queue entries for the batches of a response. It is worth counting, because an
+/// entry is larger than a batch with one short record.
 fn entry_bytes(outcome: &FetchOutcome) -> usize {
     let batches = outcome
         .partitions
@@ -92,7 +92,8 @@ fn next_lane(last: &mut u16) -> Lane {
     Lane::Fetch(*last)
 }
 
-/// The fetcher for the two leaders of a partition, and the epoch of the source's leader.
+/// Returns the fetcher for a partition's source leader and destination leader, and the source's
+/// leader epoch.
 fn fetcher_of(
     partition: &Partition,
     source: &Leaders,
@@ -189,7 +190,8 @@ impl Fetchers {
         self.due.extend(self.by_key.keys());
     }
 
-    /// A destination broker has freed memory.
+    /// Wakes the fetchers for a destination broker. Called when appends to it may have freed
+    /// memory.
     pub(super) fn wake_for_broker(&mut self, broker: BrokerId) {
         self.due
             .extend(self.by_key.keys().filter(|key| key.destination == broker));
@@ -216,7 +218,8 @@ impl Fetchers {
             .collect()
     }
 
-    /// True if the source has records of the partition ready, and it waits for its fetch.
+    /// True if the partition is in its fetcher's backlog: the source has more records ready, which
+    /// are yet to be fetched.
     pub(super) fn is_in_backlog(&self, partition: &Partition) -> bool {
         let state = partition
             .source()
@@ -288,7 +291,7 @@ impl Fetchers {
         }
     }
 
-    /// The long poll for the partitions that keep up.
+    /// Builds the long poll for the partitions that are caught up.
     fn next_poll(
         &mut self,
         key: FetcherKey,
@@ -304,8 +307,8 @@ impl Fetchers {
         let bytes = memory.poll_bytes() / rivals.count().max(1);
         let (max_bytes, partition_bytes) = config.sizes(self.rate_limit.request_bytes(bytes));
 
-        // Without room, the next acknowledgement of the destination broker wakes the fetcher, or
-        // the next tick.
+        // If memory is short, the fetcher is woken again by the next acknowledgement from the
+        // destination broker, or by the next timer tick.
         if !memory.has_room_for_poll(key.destination, max_bytes) {
             return None;
         }
@@ -427,7 +430,7 @@ impl Fetchers {
         }
     }
 
-    /// Queues the batches of a response, and decides which partitions are a backlog.
+    /// Queues the batches of a response, and decides which partitions have a backlog.
     pub(super) fn queue(
         &mut self,
         records: FetchedRecords,
@@ -501,8 +504,9 @@ impl Fetchers {
     }
 }
 
-/// Records for which partitions the source has responded. An incremental fetch response omits
-/// partitions without new data.
+/// Updates the time of the last contact with the source, for the cluster and for each requested
+/// partition. A partition that is missing from the response counts as answered, because an
+/// incremental fetch response omits partitions without new data.
 fn note_contact(
     outcome: &FetchOutcome,
     requested: &[Requested],
@@ -539,8 +543,9 @@ fn note_contact(
             && !refused.contains(partition.name())
         {
             partition.source_mut().fetched(now, delay);
-            // The request had the epoch of our last record. A leader without this record would have
-            // responded that the logs diverge.
+            // The request carried the leader epoch of the last fetched record. A leader without
+            // this record would have responded that the logs diverge. So even a newly elected
+            // leader has now confirmed that it has the records, and appends may continue.
             if !diverged.contains(partition.name()) && partition.source_mut().confirm(entry.epoch) {
                 effects.schedule(entry.key, PartitionAction::Append);
             }
@@ -550,7 +555,7 @@ fn note_contact(
 
 #[cfg(test)]
 impl Fetchers {
-    /// The lane of a long poll, and whether the poll is in flight.
+    /// The connection of a fetcher's long poll, and whether the poll is in flight.
     pub(super) fn poll(&self, key: FetcherKey) -> (Lane, bool) {
         (self.by_key[&key].lane, self.by_key[&key].fetcher.is_none())
     }

@@ -30,18 +30,18 @@ const RATIO: usize = 8;
 /// The room for the decompressed records of even the smallest batch.
 const SMALLEST_ROOM: usize = 64 * 1024;
 
-/// The size of a job. The results of a large job would reach the broker all at once, and other
-/// partitions would wait behind them. A response with more bytes is a backlog, even if its
-/// partition keeps up.
+/// The size of a job. The results of a larger job would reach the destination broker all at once,
+/// and other partitions would wait for them. A response with more bytes goes to the worker pool for
+/// lagging partitions, even if its partition is caught up.
 const JOB_BYTES: usize = 128 * 1024;
 
-/// The next offsets of a response.
+/// One piece of a partition's Fetch response: a batch, or a *hole* (offsets without a record).
 #[derive(Debug)]
 pub(super) enum Part {
     Batch(RawBatch),
     /// A batch that is encoded again, from this offset on.
     Recode(RawBatch, i64),
-    /// The next offset after a hole, and the source's epoch there.
+    /// A hole, given by the next offset after it and the source's leader epoch there.
     Hole(i64, LeaderEpoch),
 }
 
@@ -84,7 +84,7 @@ fn split(parts: Vec<Part>) -> Vec<Vec<Part>> {
     jobs
 }
 
-/// Some offsets of the response for a partition.
+/// One job: consecutive parts of the response for a partition.
 #[derive(Debug)]
 struct Recoding {
     id: u64,
@@ -105,7 +105,8 @@ struct Recoding {
 #[derive(Debug)]
 struct Running {
     job: Recoding,
-    /// Its batches may decompress to `limits.memory`.
+    /// The job is exempt from `room_bytes`: its batches may decompress to as much as
+    /// `limits.memory`.
     is_unbounded: bool,
     _work: Option<Reservation>,
 }
@@ -120,8 +121,8 @@ pub(super) struct Recoder {
 }
 
 impl Recoder {
-    /// Creates jobs for the parts, which start at the partition's next offset. The queue reserves
-    /// their position, and the next fetch continues after them.
+    /// Creates jobs for the parts, which start at the partition's next offset. The partition's
+    /// queue keeps a slot for the result of each job, and the next fetch continues after them.
     pub(super) fn add(
         &mut self,
         partition: &mut Partition,
@@ -161,7 +162,8 @@ impl Recoder {
                 .await_job(self.last_id, end_offset, epoch, bytes);
         }
 
-        // The pool is chosen last, because the whole response must count as fetched.
+        // The worker pool is chosen last. Only now does `unfetched` count the whole response as
+        // fetched, and so show whether the partition is lagging.
         if partition.unfetched() > 0 || response_bytes > JOB_BYTES {
             let jobs = jobs.into_iter().map(|job| Recoding {
                 pool: Pool::Backlog,
@@ -173,8 +175,8 @@ impl Recoder {
         }
     }
 
-    /// Starts jobs while workers and memory are free. One job of each pool runs in any case,
-    /// because only its end frees its response.
+    /// Starts jobs while workers and memory are free. One job of each pool may run even without
+    /// free memory, because the memory of a response is freed only after its jobs have run.
     pub(super) fn start(
         &mut self,
         partitions: &Partitions,
@@ -309,7 +311,8 @@ fn send(job: &Recoding, limits: RecodeLimits, effects: &mut Effects) {
     });
 }
 
-/// The entries of a job up to the first batch that cannot be encoded, and the reason for that.
+/// Returns the queue entries of a completed job. They end before the first batch that cannot be
+/// encoded, if there is one, and the reason for that is returned too.
 fn entries(
     job: Recoding,
     results: Vec<Result<Vec<Piece>, RecodeError>>,
@@ -359,8 +362,8 @@ fn entries(
     (entries, None)
 }
 
-/// The reason why a batch cannot be encoded again, with advice. A worker that has panicked leaves
-/// no error.
+/// Builds the reason why a batch cannot be re-encoded, with advice. `error` is `None` if the worker
+/// has panicked.
 fn unreadable(error: Option<&RecodeError>) -> Reason {
     let advice = match error {
         Some(RecodeError::Read(RecordsError::TooLarge { .. })) => {
@@ -468,7 +471,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_result_for_a_dropped_queue_is_dropped() {
+    async fn a_re_encoded_batch_is_discarded_if_its_queue_was_dropped_meanwhile() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let old = fetched(&mut harness, key, vec![batch(10, &[11], 1)]).unwrap();

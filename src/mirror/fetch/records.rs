@@ -29,8 +29,9 @@ use crate::partition::Partition;
 use crate::response::PartitionResponse;
 use crate::timed_cluster::TimedCluster;
 
-/// The pause between fetches while the source contains the fillers of another mirror's bulk fill.
-/// Each such fetch decompresses a large batch.
+/// The source may itself be the destination of another mirror, which may have written temporary
+/// placeholder records (*fillers*) that must not be copied. This is the pause between fetches until
+/// they are gone. Each such fetch decompresses a large batch.
 const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The request that a partition's response belongs to.
@@ -87,7 +88,8 @@ pub(super) fn take(
         .position(|batch| has_fillers(batch, offset));
     fetched.batches.truncate(fillers.unwrap_or(usize::MAX));
 
-    // The first batch after a restart tells how far the partition was behind.
+    // The timestamp of the first batch after a restart tells how long the partition was behind.
+    // Compaction on the source may have removed tombstones during that time.
     if let Some(first) = fetched.batches.first()
         && partition.queue_mut().take_continues_copy()
     {
@@ -124,8 +126,9 @@ pub(super) fn take(
     partition.queue().reading().offset > offset
 }
 
-/// False if the partition was rewound or blocked since a request for `offset`, if its machine reads
-/// the destination's log again, or if it has begun to fill a gap as a prefix.
+/// True if a response for `offset` is still wanted. It is not if the partition was rewound or
+/// blocked since the request, if it is rereading the destination's log, or if it has begun to fill
+/// the offsets before the source's log start offset with empty records.
 fn reads_at(partition: &Partition, offset: i64) -> bool {
     let reading = partition.queue().reading();
     partition.machine().is_positioned()
@@ -182,7 +185,8 @@ fn refused(
     }
 }
 
-/// The source's log of `epoch` ends at `end`.
+/// Handles a response which says that the logs diverge: on the source, the leader epoch `epoch`
+/// ends at offset `end`.
 fn diverged(
     partition: &mut Partition,
     epoch: LeaderEpoch,
@@ -229,8 +233,8 @@ pub(crate) fn source_log_read(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    // The ends say nothing about a later offset, nor about a copy that another owner has continued.
-    // The next fetch tries again.
+    // The result is outdated if the partition has moved on to another offset, or if another process
+    // may have continued mirroring it. The next fetch then tries again.
     let is_current = partition.machine().is_positioned()
         && partition.queue().reading().offset == offset
         && cx.ownership.owns(partition.name());
@@ -241,7 +245,9 @@ pub(crate) fn source_log_read(
         return;
     };
 
-    // If the copy keeps its first records, a gap after them is filled like any other hole.
+    // `start_for` returns a lower offset than `start` if the destination is to keep its oldest
+    // records. The offsets that the source has deleted after them are then filled like any other
+    // offsets without records.
     partition.logs_mut().source_start = Some(partition.start_for(start));
     if start > offset {
         partition.source_end_listed(end);
@@ -265,8 +271,9 @@ pub(crate) fn source_log_read(
     }
 }
 
-/// Drops the queue, because the source's log was replaced after the fetch. True if the queue had
-/// batches: then the next fetch shows whether the source still has the copied records.
+/// Drops the queue, because the source's log was replaced after the fetch. Returns true if the
+/// queue had batches. The difference may then lie only in those, and the next fetch shows whether
+/// the source still has the records that were already appended.
 fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     let fetched_up_to = partition.queue().reading().offset;
     partition.drop_queue();
@@ -275,9 +282,10 @@ fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     was_ahead
 }
 
-/// Checks whether a fetch from `offset` made progress. An empty response does not prove a hole: a
-/// broker with slow tiered storage also returns one, and a filler in place of a record could not be
-/// undone. So the fetch is repeated until a batch arrives or the log start offset advances.
+/// Checks whether a fetch from `offset` made progress. An empty response does not prove a *hole*, a
+/// range of offsets without records: a broker with slow tiered storage also returns one, and a
+/// placeholder that is written in place of a real record could not be undone. So the fetch is
+/// repeated until a batch arrives or the log start offset advances.
 pub(super) fn check_progress(
     partition: &mut Partition,
     offset: i64,
@@ -298,8 +306,9 @@ pub(super) fn check_progress(
         return reading.may_be_silent();
     }
 
-    // A fetch of decided records leaves out open transactions, but the batch that proves the hole
-    // may belong to such a transaction.
+    // Only a later batch proves a hole. If that batch belongs to an open transaction, a
+    // read_committed fetch never returns it. So use a separate reader, which can look past the last
+    // stable offset.
     if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
         let (tag, name) = partition.target();
         let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());

@@ -53,7 +53,9 @@ pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
         && !source.is_delayed()
         && queue.reading().blocked().is_none()
         && partition.undecided().is_none_or(is_before_end)
-        // Only the response to a fetch ends the wait for a new leader of the source.
+        // A partition that has dropped its queue because it cannot append does not fetch. The
+        // exception is one that waits for a new source leader to confirm the mirrored records,
+        // because only a Fetch response can confirm them.
         && (!queue.was_dropped() || source.unconfirmed_since().is_some())
         && cx.topics.is_held(&partition.name().topic)
 }
@@ -101,8 +103,9 @@ impl Request {
         };
         let (requested, entries) = partitions.among(&self.members).map(describe).unzip();
 
-        // A session leaves out an idle partition, also if this process has forgotten its ends with
-        // its membership.
+        // An incremental response omits idle partitions. But this process forgets their end offsets
+        // when its group membership is interrupted. A new session makes the broker report them
+        // again.
         let lacks_ends = |partition: &Partition| partition.logs().source_ends.is_none();
         if partitions.among(&self.members).any(lacks_ends) {
             fetcher.renew_session();

@@ -24,9 +24,10 @@ pub(super) fn isolation(partition: &Partition) -> IsolationLevel {
     }
 }
 
-/// During a stop, treats open transactions as aborted. Drops any batch after the range whose
-/// transactions were read. Such a batch proves that no earlier record is missing, so in that case
-/// this returns the end of the range and its epoch.
+/// During a stop, treats open transactions as aborted. The stop has looked up the transactions only
+/// up to `undecided.end_offset`, so any later batch is dropped. Such a batch proves that the
+/// response lacks no record before that offset. In that case this returns the offset and the
+/// batch's leader epoch, so that the caller can treat the remaining offsets as empty.
 pub(super) fn limit_to_undecided(
     partition: &Partition,
     fetched: &mut Fetched,
@@ -49,15 +50,16 @@ pub(super) struct Aborts {
     pub(super) is_abort_marker: Vec<bool>,
 }
 
-/// Adds the transactions whose first records an interrupted stop has left out to those that the
-/// source reports as `aborted`. Their ends count as aborts, even if the source has committed them
-/// since.
+/// Finds the transactions that must not be copied. These are the ones that the source reports as
+/// `aborted`, plus those that an earlier, interrupted stop treated as aborted, so that their first
+/// records were skipped. The markers of the latter count as aborts, even if the source has
+/// committed them since.
 pub(super) fn find_aborts(
     partition: &mut Partition,
     batches: &[RawBatch],
     mut aborted: Vec<(ProducerId, i64)>,
 ) -> Result<Aborts, RecordsError> {
-    // Batches are read only if the source reports aborted transactions.
+    // Control batches are decoded only if the source reports aborted transactions.
     let markers = batches.iter().map(|batch| {
         if aborted.is_empty() {
             Ok(false)

@@ -24,8 +24,9 @@ impl Partition {
         &mut self.bulk
     }
 
-    /// Notes before the first record whether the partition may get a bulk fill, and so copies in
-    /// the state LOG_TRUNCATION. This is a guess, because only the first response shows the holes.
+    /// Decides, before the first record is appended, whether the partition may get a bulk fill. If
+    /// so, it copies while its state is still LOG_TRUNCATION instead of MIRRORING. This is a guess,
+    /// because only the first Fetch response shows the holes.
     pub(crate) fn consider_bulk(&mut self, cx: &Context) {
         if matches!(self.state(), State::Aligning { .. }) {
             let is_wanted = self.fill_stage().needs_cleaner() || self.may_need_bulk(cx);
@@ -39,8 +40,9 @@ impl Partition {
             return false;
         }
 
-        // Consumers may read an added partition already, and a stop waits for its additions only
-        // briefly.
+        // A partition that was added to an already mirrored topic gets no bulk fill, because
+        // consumers may already be reading it. Nor does one that is added while mirroring is being
+        // stopped, because stopping waits only briefly for it.
         let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
         if topic.is_some_and(|topic| topic.has_added(name.partition) || topic.stop_adds.is_some()) {
             return false;
@@ -72,8 +74,8 @@ impl Partition {
         }
     }
 
-    /// Takes the next step of the bulk fill. Does the writes itself, and returns the task for its
-    /// requests.
+    /// Takes the next step of the bulk fill. Makes any write to the state topic itself, and returns
+    /// the step, so that the caller can send the requests that it needs.
     pub(crate) fn advance_bulk(&mut self, cx: &Context, effects: &mut Effects) -> BulkTask {
         let was_shut = self.bulk.gate() == Gate::Shut;
         if self.bulk.is_running() && self.recorded.value().state == PartitionState::Mirroring {
@@ -83,8 +85,9 @@ impl Partition {
         }
 
         let task = self.next_bulk_task(cx);
-        // The queue was dropped while the gate was shut, so the partition fetches again when it
-        // opens. It also fetches while the source's ends are unknown, which the fill needs.
+        // While the fill allowed no appends (`Gate::Shut`), the queue was dropped, so the partition
+        // fetches again once appends are allowed. It also fetches while the source's end offsets
+        // are unknown, which the fill needs.
         let has_opened = was_shut && self.bulk.gate() != Gate::Shut;
         if has_opened || self.logs.source_ends.is_none() {
             self.queue.end_stall();
@@ -94,7 +97,8 @@ impl Partition {
         match task {
             BulkTask::Write(stage) => {
                 if stage == FillStage::Closing {
-                    // The queue may have a batch with fillers that was not sent.
+                    // The queue may have an unsent batch with keyless records, which must no longer
+                    // be appended.
                     self.drop_queue();
                 }
                 self.write_fill_stage(stage, cx, effects);

@@ -15,12 +15,13 @@ use super::Partition;
 use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 
-/// A lag may be overstated by this much, because both ends are read at different times.
+/// A lag may be overstated by this much, because the end offsets of both logs are read at different
+/// times.
 const LAG_TOLERANCE: Duration = Duration::from_secs(2);
 
 impl Partition {
-    /// The source has removed the next offsets, up to `start`. Fills them or fails the partition,
-    /// and returns true if mirroring continues.
+    /// Called when the source has removed the next offsets to mirror, up to `start`. Fills them
+    /// with placeholders or fails the partition, and returns true if mirroring continues.
     pub(crate) fn bridge_gap(&mut self, start: i64, cx: &Context, effects: &mut Effects) -> bool {
         let from = self.queue.reading().offset;
         let last = start.saturating_sub(1);
@@ -28,8 +29,8 @@ impl Partition {
             return true;
         }
 
-        // Brokers list offsets by the name of a topic. The start of a new topic must not remove the
-        // copy of the deleted one.
+        // ListOffsets identifies a topic only by name, so `start` may belong to a new topic of the
+        // same name. Following it would delete the mirrored records of the old topic.
         if !self.has_same_topics(cx) {
             let reason = Reason::new(
                 Code::SourceTopicRecreated,
@@ -56,15 +57,17 @@ impl Partition {
         }
 
         self.note_gap(from, start, cx, effects);
-        // The epoch of removed records is not known. A leader that gets a wrong epoch responds that
-        // the logs diverge.
+        // The leader epoch of the removed records is not known. Use none for the next fetch,
+        // because a leader that receives a wrong epoch responds that the logs diverge.
         self.push_hole(start, LeaderEpoch::NONE);
         effects.schedule(self.key(), PartitionAction::Append);
         true
     }
 
-    /// A gap is filled as a prefix from `cursor` up to `start`. The source may have removed more
-    /// records since the gap was recorded.
+    /// Called when the offsets from `cursor` up to `start`, the source's log start offset, are
+    /// about to be filled with empty records. The source may have removed more records since the
+    /// gap was saved in the state topic, so this reports and saves any part that is not covered
+    /// yet.
     pub(crate) fn widen_gap(
         &mut self,
         cursor: i64,
@@ -72,7 +75,8 @@ impl Partition {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        // A copy that has lost its tail is also missing offsets before the recorded gap.
+        // If the destination has lost its last records, `cursor` is before the saved gap. The
+        // offsets in between are then missing too.
         let recorded_gap = self.recorded.data_loss().gap;
         let gap_at_cursor = recorded_gap.filter(|(first, _)| *first <= cursor);
         let from = gap_at_cursor.map_or(cursor, |(_, end)| end.max(cursor));
@@ -81,7 +85,7 @@ impl Partition {
         }
     }
 
-    /// Counts, logs and records a gap.
+    /// Counts a gap in the metrics, logs it, and saves it in the state topic.
     fn note_gap(&mut self, from: i64, start: i64, cx: &Context, effects: &mut Effects) {
         let last = start.saturating_sub(1);
         let offsets = u64::try_from(start.saturating_sub(from)).unwrap_or(0);
@@ -100,8 +104,9 @@ impl Partition {
         self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
     }
 
-    /// If the copy has lagged for longer than the source keeps deletions, it may have records that
-    /// the source has deleted.
+    /// Applies the policy if `lag` is longer than the source keeps tombstones
+    /// (`delete.retention.ms`). The destination may then have missed some, and still have records
+    /// that the source has deleted.
     pub(crate) fn check_missed_deletions(
         &mut self,
         lag: Duration,

@@ -12,14 +12,15 @@ use crate::keys::LaneKey;
 /// have its batches, so more connections help. With acks=1, one connection keeps a broker busy.
 const LANES_ACKS_ALL: i32 = 3;
 
-/// The destination's leader of a partition, as appends see it.
+/// A partition's leader on the destination, and the state of its appends to that broker.
 #[derive(Debug, Default)]
 pub(crate) struct DestinationLeader {
     leader: Option<(BrokerId, LeaderEpoch)>,
-    /// How often the lane had lost its connection when the machine last read the leader's log.
+    /// How often the lane had lost its connection when the partition last read the leader's log.
+    /// After another loss, it must read the log again before it sends.
     lane_losses: u64,
-    /// This process has filled a hole in the partition. The batch before each further hole waits
-    /// for the followers.
+    /// This process has filled a *hole* in the partition, a range of offsets without records, with
+    /// control batches. From then on, the batch before each further hole waits for the followers.
     has_holes: bool,
     /// The broker on whose lane the partition is queued as ready to send. Entries on the lanes of
     /// earlier leaders are stale.
@@ -41,8 +42,9 @@ impl DestinationLeader {
         self.leader = leader;
     }
 
-    /// With acks=1, partitions with holes have lane 1. Their batches wait for the followers, which
-    /// must not delay other partitions.
+    /// Returns the lane for the partition's Produce requests. With acks=1, partitions with holes
+    /// use lane 1 instead of lane 0. Their batches wait for the followers, which must not delay
+    /// other partitions.
     pub(super) fn lane(&self, acks: Acks, partition: i32) -> Option<LaneKey> {
         let number = match acks {
             Acks::Leader => u16::from(self.has_holes),
@@ -63,12 +65,14 @@ impl DestinationLeader {
         self.has_holes
     }
 
-    /// True for the first hole, which moves the partition to another lane.
+    /// Called when a hole is filled. Returns true for the first one, which moves the partition to
+    /// another lane.
     pub(crate) fn add_hole(&mut self) -> bool {
         !std::mem::replace(&mut self.has_holes, true)
     }
 
-    /// Notes an entry in the leader's lane. False if the lane has an entry already.
+    /// Marks the partition as queued on its current leader's lane. False if it is already queued
+    /// there.
     pub(crate) fn list(&mut self) -> bool {
         let broker = self.broker();
         std::mem::replace(&mut self.listed_at, broker) != broker

@@ -23,13 +23,13 @@ use crate::effects::Effects;
 const WARNING_PAUSE: Duration = Duration::from_secs(600);
 
 impl Partition {
-    /// The stage in the state topic.
+    /// The fill stage that is saved in the state topic.
     pub(crate) fn fill_stage(&self) -> FillStage {
         self.recorded.value().fill_stage
     }
 
-    /// Does nothing while another write is in flight. A rejected write is not retried, so the
-    /// caller checks the stage on every tick.
+    /// Writes a new fill stage to the state topic. Does nothing while another write is in flight. A
+    /// rejected write is not retried, so the caller checks the stage on every timer tick.
     pub(crate) fn write_fill_stage(
         &mut self,
         stage: FillStage,
@@ -64,8 +64,9 @@ impl Partition {
         self.queue.holes_up_to(end.unwrap_or(0))
     }
 
-    /// The available fill methods. `may_bulk` is true; a caller that knows of a blocker overrides
-    /// it.
+    /// Returns the facts that decide which fill methods are available. `may_bulk`, which allows
+    /// filling with batches of placeholder records, is always true here. A caller that knows of a
+    /// blocker overrides it.
     pub(crate) fn means(&self, cx: &Context) -> FillConditions {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
@@ -90,7 +91,8 @@ impl Partition {
         }
     }
 
-    /// True while a stop or a switch waits for the last records.
+    /// True while mirroring of the partition is being stopped, or a planned switch to the
+    /// destination is waiting for the topic's last records.
     pub(crate) fn is_awaited(&self, cx: &Context) -> bool {
         if self.state().stop().is_some() {
             return true;
@@ -131,7 +133,8 @@ impl Partition {
         }
     }
 
-    /// The reason of a lag that grows because of transactions.
+    /// Returns a reason for the operator if the lag grows because the source's transactions leave
+    /// holes faster than they can be filled.
     pub(crate) fn slow_transactions(&self, cx: &Context) -> Option<Reason> {
         let end = self.shown_logs().source_ends?.last_stable_offset;
         let holes = self.queue.holes_up_to(end)?;

@@ -26,7 +26,8 @@ pub(crate) enum Reader {
     Unknown(String),
 }
 
-/// The progress of a stop's search for the end of truemirror's own batches.
+/// When mirroring is stopped in the middle of a gap, only truemirror's own batches may be deleted.
+/// This is the progress of the search for where they end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum OwnEnd {
     #[default]
@@ -41,13 +42,13 @@ pub(crate) enum OwnEnd {
 
 #[derive(Debug, Default)]
 pub(crate) struct Gap {
-    /// The last response, and its time.
+    /// The result of the last lookup of consumer groups, and its time.
     reader: Option<Box<(Reader, Instant)>>,
     own_end: OwnEnd,
 }
 
 impl Gap {
-    /// The last response, however old.
+    /// The result of the last lookup of consumer groups, however old.
     pub(crate) fn reader(&self) -> Option<&Reader> {
         self.reader.as_deref().map(|(reader, _)| reader)
     }
@@ -56,7 +57,7 @@ impl Gap {
         self.reader = reader.map(|reader| Box::new((reader, now)));
     }
 
-    /// True if the last response is too old.
+    /// True if the last lookup of consumer groups is too old.
     pub(crate) fn is_outdated(&self, now: Instant) -> bool {
         let known = self.reader.as_deref();
         known.is_some_and(|(_, at)| now.saturating_duration_since(*at) >= READERS_LAST)
@@ -77,7 +78,8 @@ impl Partition {
         self.fill_range().is_some_and(|next| next.kind == Kind::Gap)
     }
 
-    /// The end of the log, if only the empty records of a gap keep a stop from writing STOPPED.
+    /// Returns the log end offset if the partition is ready to become STOPPED, except that the
+    /// empty records of a gap must be deleted first.
     pub(crate) fn stopped_in_gap(&self) -> Option<i64> {
         match self.state().stop()? {
             Stop::End { end } if self.fill_stage() == FillStage::Prefix => Some(*end),
@@ -85,8 +87,8 @@ impl Partition {
         }
     }
 
-    /// The log start offset that such a stop must set on the destination, if the current one is
-    /// lower.
+    /// Returns the offset up to which such a partition must delete records on the destination.
+    /// `None` if that is not known yet, or if they are already deleted.
     pub(crate) fn start_after_gap(&self) -> Option<i64> {
         let OwnEnd::Found { log_end, offset } = self.gap.own_end else {
             return None;
@@ -96,7 +98,8 @@ impl Partition {
         is_due.then_some(offset)
     }
 
-    /// Why a gap is slow, or keeps a stop waiting.
+    /// Explains to the operator why a gap is being filled slowly, or why it keeps the partition
+    /// from becoming STOPPED.
     pub(crate) fn gap_reason(&self, now: Instant) -> Option<Reason> {
         let is_refused = matches!(self.state().trim(), Trim::Refused { .. });
         if self.stopped_in_gap().is_some() {

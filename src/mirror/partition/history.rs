@@ -42,8 +42,9 @@ impl Partition {
         (self.source_topic_id, self.destination_topic_id)
     }
 
-    /// The offsets that both logs share according to the newest turn. The topic's entry supplies
-    /// the turns that the source's state topic records.
+    /// Returns the offsets that both logs share according to the newest turn. Turns are stored in
+    /// the state topics of both clusters. Those from the source's state topic come with the topic's
+    /// entry in `cx.topics`.
     pub(crate) fn newest_turn(&self, cx: &Context) -> CommonRecords {
         let entry = cx.topics.topics.get(&self.name.topic);
         let of_entry = entry.map(|entry| entry.shared(self.name.partition));
@@ -51,7 +52,7 @@ impl Partition {
         turn.with_state(self.recorded.value())
     }
 
-    /// The newest turn, and the offsets that a cleaner may have worked on.
+    /// Returns the newest turn, and the offsets at which log compaction may have removed records.
     pub(crate) fn history(&self, cx: &Context) -> PartitionHistory {
         let here = cx.parts.states.model();
         let there = cx.upstream.model();
@@ -65,7 +66,9 @@ impl Partition {
         }
     }
 
-    /// See [`stopped_ends`]. The other partitions matter only if this partition `ends_as_stopped`.
+    /// Returns the end offsets at which mirroring of this topic's partitions was stopped; see
+    /// [`stopped_ends`]. They are looked up only if `ends_as_stopped`, which says that this
+    /// partition's log still ends at that offset.
     pub(crate) fn stopped_ends(
         &self,
         ends_as_stopped: bool,
@@ -107,7 +110,9 @@ impl Partition {
         })
     }
 
-    /// Follows the source's log start offset again once an operator has decided on its retention.
+    /// The source's log start offset is ignored while a switch or failover has left the source with
+    /// a shorter retention than intended. This follows it again once an operator has decided on
+    /// that retention.
     pub(crate) fn review_source_retention(&mut self, cx: &Context) {
         if let Some(start) = self.ignored_source_start
             && let Some(ends) = self.logs.source_ends
@@ -139,8 +144,9 @@ impl Partition {
         let epoch = aligned.source_epoch;
         self.queue.apply_alignment(epoch, aligned.left_out);
 
-        // The queue may drop this epoch. If this turn copies no batch, the reverse mirror has no
-        // other proof that the records were copied.
+        // Keep the source's leader epoch in the turn, because the queue may drop it. If this turn
+        // copies no batch, that epoch is the reverse mirror's only proof that the records were
+        // copied.
         let ids = self.ids();
         let newest_turn = self.newest_turn(cx);
         self.own_turn
@@ -163,8 +169,10 @@ impl Partition {
         }
     }
 
-    /// Reads the first offsets of a late start in this direction and in the opposite one. The
-    /// destination's log ends at `log_end`.
+    /// A mirror can skip old records with `mirror.topics.start` (a *late start*). This reads where
+    /// mirroring began in this direction and in the opposite one. Records that the opposite
+    /// direction skipped exist only on the destination, and must be kept. The destination's log
+    /// ends at `log_end`.
     fn read_late_start(&mut self, log_end: i64, cx: &Context) {
         let model = cx.parts.states.model();
         let ids = self.topic_ids();
@@ -175,11 +183,13 @@ impl Partition {
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
     }
 
-    /// Keeps the oldest records of the destination if the source has lost them while it was a
-    /// standby, or through an unintended retention.
+    /// Normally the destination deletes whatever the source has deleted. This keeps the oldest
+    /// records of the destination if the source has lost them while it was the standby cluster, or
+    /// through a shorter retention than intended.
     fn keep_own_beginning(&mut self, aligned: &EqualLogs, cx: &Context) {
         self.ignored_source_start = None;
-        // The fillers of a prefix or a gap must go in any case.
+        // Placeholders for offsets before the source's log start offset are not worth keeping, and
+        // must be deleted in any case.
         if aligned.has_no_visible_record || self.recorded.value().fill_stage == FillStage::Prefix {
             return;
         }
@@ -192,8 +202,9 @@ impl Partition {
         let noted =
             source_model.and_then(|model| model.active_from(&self.name, self.source_topic_id));
 
-        // Without the note, a source that has been a standby may always have started where it
-        // starts now.
+        // `noted` is the source's log start offset when it became the active cluster, from its
+        // state topic. If that is unknown and the source may have been the standby, assume that its
+        // log already started where it starts now.
         let turn = self.newest_turn(cx);
         let has_turned = turn.fact.is_some() && turn.running().is_none_or(|turn| turn.round > 1);
         let may_have_been_standby = (cx.parts.config.pair.is_some() && has_turned)
@@ -206,8 +217,8 @@ impl Partition {
         }
     }
 
-    /// Notes that the destination has the offsets below `end`. True if the last of them has another
-    /// leader epoch of the source than the offsets before.
+    /// Updates the current turn when the destination has acknowledged the offsets below `end`.
+    /// Returns true if the source's leader epoch at the last of them differs from the one before.
     pub(super) fn note_end(&mut self, end: i64) -> bool {
         if self.undecided().is_some() || self.is_fencing() {
             self.own_turn.finish();
@@ -220,7 +231,7 @@ impl Partition {
         epoch_of(&self.own_turn) != earlier_epoch
     }
 
-    /// Adds the mirror's turn to a write of the partition's state.
+    /// Adds the current turn to a write of the partition's state to the state topic.
     pub(super) fn add_history(&mut self, write: &mut PartitionWrite, cx: &Context) {
         let ids = self.ids();
         if write.state == Some(PartitionState::LogTruncation) {
@@ -255,7 +266,8 @@ impl Partition {
             write.history = Some(turn);
         }
 
-        // Without ids, a topic cannot be told from a later topic of the same name.
+        // Without topic IDs, a topic cannot be told from a later topic of the same name, so no turn
+        // is stored.
         if self.source_topic_id.is_zero() || self.destination_topic_id.is_zero() {
             write.history = None;
         }

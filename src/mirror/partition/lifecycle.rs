@@ -2,6 +2,10 @@
 //! machine that moves it between MIRRORING, PAUSED, STOPPED, FAILED and the states in between. This
 //! file feeds it events and executes its effects: state writes, fencing, logging and scheduling.
 //! `machine` is the partition's other state machine, which orders its appends.
+//!
+//! A *stop* ends mirroring for a switch or failover. A *turn* is a period of mirroring in one
+//! direction; the state topic stores how far it has copied. *Fillers* are placeholders for offsets
+//! at which the source has no record.
 
 use tokio::time::Instant;
 use tracing::{debug, error, info};
@@ -56,7 +60,7 @@ impl Partition {
         }
     }
 
-    /// `kind` is the label of the error in the metrics.
+    /// Reports an error to the lifecycle. `kind` is the label of the error in the metrics.
     pub(crate) fn fail(
         &mut self,
         kind: &'static str,
@@ -85,17 +89,21 @@ impl Partition {
         }
     }
 
-    /// The append machine is ready to continue at `cursor`. The queue is kept if it starts there.
+    /// Called when the append state machine has read the destination's log, and is ready to
+    /// continue at `cursor`. The queue is kept if it starts there.
     pub(crate) fn position(&mut self, cursor: i64, cx: &Context, effects: &mut Effects) {
         self.position_id = self.position_id.saturating_add(1);
         self.on(Event::Positioned, cx, effects);
-        // The last step of a stop does not compare the logs.
+        // The last steps of a stop do not compare both logs, so the turn learns here where the
+        // destination's log ends.
         if self.is_fencing() {
             self.own_turn.found_end(self.tail.limit(cursor));
         }
 
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
-        // Old records after a takeover do not indicate an outage.
+        // After a restart, the age of the first fetched record is taken as the length of an outage.
+        // That does not apply just after a *takeover*, in which truemirror led the partition as a
+        // broker.
         let follows_takeover = self.takeover.take_just_ended();
         let continues_copy =
             is_first && !follows_takeover && self.logs.destination_start < Some(cursor);
@@ -108,10 +116,12 @@ impl Partition {
         );
     }
 
-    /// Counts the batches and fillers below `end_offset`, and frees their memory.
+    /// Called when the destination has acknowledged the offsets below `end_offset`. Counts their
+    /// batches and fillers, and frees their memory.
     pub(crate) fn acknowledged(&mut self, end_offset: i64, cx: &Context, effects: &mut Effects) {
         let counted = self.queue.acknowledge(end_offset);
-        // The leader epoch in the recorded turn lets any process check the copy against the source.
+        // Save the turn whenever the source's leader epoch changes. With that epoch, any process
+        // can check the mirrored records against the source.
         let has_new_epoch = self.note_end(end_offset);
         if has_new_epoch {
             self.record_turn(cx, effects);
@@ -123,7 +133,8 @@ impl Partition {
         self.metrics.offsets_filled.inc_by(counted.filled);
         if let Some(prefix) = self.state().prefix() {
             self.metrics.offsets_filled.inc_by(counted.records);
-            // The removal of the prefix waits for the high watermark.
+            // The offsets before the source's log start offset are now filled. DeleteRecords can
+            // remove these fillers only once the high watermark has passed them.
             if self.machine.acknowledged_end() >= prefix.end_offset {
                 effects.schedule_all(
                     self.key(),
@@ -146,7 +157,8 @@ impl Partition {
         );
     }
 
-    /// The source has reported its end offsets during a stop.
+    /// Called when the source has reported its end offsets during a stop. They show how many
+    /// records the stop leaves behind.
     pub(crate) fn count_left_behind(&mut self, ends: SourceEnds) {
         self.late_requests.source_ends_at(ends.high_watermark);
         if let Some(account) = &mut self.stop_account {
@@ -160,9 +172,9 @@ impl Partition {
         self.stop_account.insert(Box::new(account))
     }
 
-    /// The request that shows whether the source still has the copied records, if a stop needs it.
-    /// A paused partition does not fetch, so it does not notice that a new leader of the source has
-    /// lost records.
+    /// Returns the query that shows whether the source still has the copied records, if a stop
+    /// needs it. A paused partition does not fetch, so it does not notice that a new leader of the
+    /// source has lost records.
     pub(crate) fn epoch_query(&self, cx: &Context) -> Option<EpochQuery> {
         let was_paused = matches!(
             self.recorded.value().previous_state,
@@ -174,14 +186,16 @@ impl Partition {
             || EpochQuery {
                 partition: self.name.clone(),
                 leader,
-                // The known epoch of the leader can be outdated.
+                // Do not let the broker check the current leader epoch, because the one in our
+                // metadata can be outdated.
                 current_leader_epoch: LeaderEpoch::NONE,
                 epoch: copied_epoch,
             },
         )
     }
 
-    /// The source has responded to [`Self::epoch_query`]: its log has `epoch` up to `end`.
+    /// Takes the source's response to [`Self::epoch_query`]: in its log, `epoch` ends at offset
+    /// `end`.
     pub(crate) fn source_epoch_ends(&mut self, epoch: LeaderEpoch, end: i64) {
         if epoch == self.queue.cursor_epoch()
             && let Some(account) = &mut self.stop_account
@@ -223,7 +237,8 @@ impl Partition {
             Effect::CatchUp => {
                 self.begin_stop_account();
                 self.source.responded(Instant::now());
-                // The partition may be listed as a backlog, but a failover does not back off.
+                // The partition may be queued on its connection as lagging, and lagging partitions
+                // are throttled. A failover must not be, so the partition is queued afresh.
                 self.destination.invalidate_lane_entries();
                 effects.schedule(key, PartitionAction::AllowHoldAgain);
             }
@@ -264,14 +279,16 @@ impl Partition {
         self.destination
             .follow(cx.parts.destination.leader(&self.name));
 
-        // During a takeover, the end of the takeover starts the machine.
+        // During a takeover, truemirror leads the partition itself. The append state machine is
+        // then started when the takeover ends.
         if !self.takeover.is_led() {
             self.drive(effects, AppendMachine::start);
         }
     }
 
-    /// Writes the control record of a stop only if a request can still land. Some clients show a
-    /// control record as a message.
+    /// Fences the partition at the end of a stop, with a control record after which brokers reject
+    /// late requests. Some clients show a control record as a message, so it is written only if an
+    /// earlier request can still arrive, or if fillers need it.
     fn fence(&mut self, cx: &Context, effects: &mut Effects) {
         let log = LogAtStop {
             now: Instant::now(),
@@ -280,7 +297,8 @@ impl Partition {
             member_lost_at: cx.members.lost_at(),
         };
 
-        // Only an append rolls the last segment with fillers.
+        // The log cleaner skips the active segment, and only an append rolls it. So fillers that
+        // the cleaner must remove need the control record too.
         let has_fillers = self.recorded.value().fill_stage.needs_cleaner();
         let can_land = self.late_requests.can_land(&log);
         let cause = if has_fillers {
@@ -304,7 +322,8 @@ impl Partition {
     }
 
     pub(super) fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
-        // A partition that leaves MIRRORING no longer compares its ends with those of the source.
+        // Check once more whether the destination has every offset of the source. This write may
+        // take the partition out of MIRRORING, and those checks end then.
         self.update_completeness();
 
         self.add_history(&mut write, cx);
@@ -312,8 +331,8 @@ impl Partition {
         effects.schedule(self.key(), PartitionAction::WriteState);
     }
 
-    /// Records the history of the current mirroring period if it has changed. Does nothing while
-    /// another write is in flight.
+    /// Saves the current turn in the state topic if it has changed. Does nothing while another
+    /// write is in flight.
     pub(crate) fn record_turn(&mut self, cx: &Context, effects: &mut Effects) {
         let recorded = cx.parts.states.model().history(&self.state_key(cx));
         let turns = recorded.zip(self.own_turn.round(self.ids()));
@@ -325,9 +344,11 @@ impl Partition {
         }
     }
 
-    /// Notes that a stop ends the copy at `end`.
+    /// Called when a stop has ended mirroring at `end`. Passes that offset to `stop_account`, which
+    /// counts the records that are left behind on the source.
     fn end_copy(&mut self, end: i64, cx: &Context) {
-        // The control records of an earlier stop are not part of the copy.
+        // The destination's log may extend past the mirrored records, for example with the control
+        // records of an earlier stop. Such offsets do not count.
         let differs_from = self.lifecycle.differs_from();
         let earlier_ends = [self.source_ends_at, differs_from].into_iter().flatten();
         let end = earlier_ends.fold(self.tail.limit(end), i64::min);

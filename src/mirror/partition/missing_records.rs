@@ -1,7 +1,7 @@
-//! Counts the records that are left on the source when a partition is stopped for a switch or
-//! failover before it has caught up. The count goes into the result of the stop and into a warning.
-//! It is reported as unknown unless it can be proven. The partition's lifecycle decides when to
-//! give up.
+//! Counts the records that are left on the source when mirroring of a partition is ended for a
+//! switch or failover (a *stop*) before it has caught up. The count goes into the result of the
+//! stop and into a warning. It is reported as unknown unless it can be proven. The partition's
+//! lifecycle decides when to give up copying the last records.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use truemirror_domain::partition::{GiveUpReason, SourceEnds};
 use truemirror_domain::state_topic::stop::{Ending, StoppedPartition};
 use truemirror_domain::types::TopicPartition;
 
-/// The value of a count in the log that truemirror does not know.
+/// What log messages show in place of a count that truemirror does not know.
 pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The destination's log at a stop.
@@ -24,15 +24,17 @@ pub(super) struct StoppedCopy {
     pub(super) differs: bool,
     /// A comparison or earlier mirroring has shown that both logs agree below `end`.
     pub(super) is_compared: bool,
-    /// The source had an election which no fetch has checked.
+    /// The source has had a leader election, and no fetch has confirmed since that it still has the
+    /// copied records.
     pub(super) has_new_epoch: bool,
+    /// The offsets at the end of the log where an append may have landed wrongly.
     pub(super) unconfirmed: Option<UnconfirmedOffsets>,
 }
 
 #[derive(Debug)]
 pub(super) struct StopAccount {
     began_at: Instant,
-    /// The age of the copy when the stop began.
+    /// When the stop began: the time since the destination last had every offset of the source.
     age: Option<Duration>,
     /// Why records were left behind. `None` while the stop copies the last records, and after it
     /// has copied them all.
@@ -48,7 +50,7 @@ pub(super) struct StopAccount {
     /// during the stop.
     epoch_end: Option<i64>,
     open_transactions: i32,
-    /// `None` until the stop has ended the copy.
+    /// `None` until the stop has fixed the end of the copied records.
     copy: Option<StoppedCopy>,
 }
 
@@ -93,9 +95,10 @@ impl StopAccount {
         self.open_transactions = count.try_into().unwrap_or(i32::MAX);
     }
 
-    /// Records the end of the copy, and warns if the source has or may have records that the copy
-    /// lacks. Call it before each fencing record, because the next owner cannot tell one from a
-    /// copied offset. It warns again if an election has shortened the copy since.
+    /// Stores the end of the copied records, and warns if the source has or may have records that
+    /// the destination lacks. Call it before writing each control record that fences late appends:
+    /// a process that continues the stop later cannot tell that record from a copied offset. It
+    /// warns again if a leader election has shortened the destination's log since.
     pub(super) fn end_copy(
         &mut self,
         mirror: &str,
@@ -169,12 +172,14 @@ impl StopAccount {
 
         let has_survived_election = self.epoch_end.is_some_and(|end| end >= copy.end);
         let agrees_below_end = copy.is_compared && (!copy.has_new_epoch || has_survived_election);
-        // A source that ends at or below a difference has lost records, so it can differ earlier.
+        // If the source ends before the copied records do, or exactly where the logs differ, it has
+        // lost records. The logs may then differ at an earlier offset too, so the count is unknown.
         let is_behind_copy = source_end < copy.end || (source_end == copy.end && copy.differs);
         (agrees_below_end && !is_behind_copy).then(|| source_end.saturating_sub(copy.end))
     }
 
-    /// `None` until the stop has ended the copy.
+    /// Returns the outcome of the stop. `None` until the stop has fixed the end of the copied
+    /// records.
     pub(super) fn result(&self) -> Option<StoppedPartition> {
         let copy = self.copy?;
         let ending = match self.give_up_reason {
@@ -202,7 +207,8 @@ impl StopAccount {
                 decided_end: self.has_response.then_some(self.decided_end),
                 most_records: self.missing_offsets(copy),
                 decided_records: self.decided_end.saturating_sub(copy.end).max(0),
-                // A reachable source may have received records during the stop.
+                // The age bounds the loss only if the source was down. A reachable source may have
+                // received records during the stop.
                 age: if self.has_response { None } else { self.age },
                 ..stopped
             },
@@ -239,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_offsets_are_known_after_an_election_only_if_the_copied_epoch_is_intact() {
+    fn the_loss_after_a_source_election_is_known_only_if_the_copied_leader_epoch_is_intact() {
         let copy = StoppedCopy {
             has_new_epoch: true,
             ..COPY
@@ -254,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_offsets_are_unknown_unless_the_logs_are_known_to_share_a_prefix() {
+    fn the_number_of_missing_offsets_is_unknown_unless_the_copied_records_match_the_source() {
         let differing = StoppedCopy {
             differs: true,
             ..COPY

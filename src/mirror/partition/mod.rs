@@ -76,12 +76,14 @@ pub(crate) struct Partition {
     source_topic_id: TopicId,
     destination_topic_id: TopicId,
     lifecycle: Lifecycle<Instant>,
+    /// The partition's state in the state topic, and the pending writes to it.
     recorded: Recorded,
     machine: AppendMachine,
-    /// Replaced with the machine.
+    /// Issues the permits that pending writes check before they are sent. It is replaced together
+    /// with the append machine, which revokes them.
     permits: WritePermits,
-    /// Rises each time the machine gets a position. Responses to Produce requests from an earlier
-    /// position are dropped.
+    /// Increases each time the append machine finds out where to continue, or is replaced.
+    /// Responses to Produce requests that were sent before that are dropped.
     position_id: u64,
     source: SourceLeader,
     destination: DestinationLeader,
@@ -90,29 +92,38 @@ pub(crate) struct Partition {
     source_starts: SourceStarts<Instant>,
     /// What this process has copied since the mirror last started on this topic.
     own_turn: OwnTurn,
+    /// The requests that may still reach the destination, which a stop must fence.
     late_requests: LateRequests<Instant>,
+    /// Decides whether appends may be sent while control batches are still replicating.
     overlap: Overlap,
+    /// The offsets at the end of the destination's log where an append may have landed wrongly.
     tail: Tail,
+    /// Measures how fast holes are filled.
     hole_pace: HolePace,
-    /// The last WARN about too many transactions.
+    /// When the last warning was logged that the source's transactions make the partition fall
+    /// behind.
     warned_at: Option<Instant>,
-    /// The end of the source's log, while the destination is ahead by the control records of a
-    /// stop. The source's next batch ends the wait.
+    /// The end of the source's log, while the destination's log is longer only because it has the
+    /// control records of a stop. The partition then waits until the source receives another batch.
     source_ends_at: Option<i64>,
-    /// The end of the source's log at the last comparison or gap. It stands in for the ends of a
-    /// fetch, which are not known yet at these moments.
+    /// The end of the source's log, as last read for a comparison of both logs or after an
+    /// out-of-range fetch. It stands in for `logs.source_ends`, which only a successful fetch
+    /// provides.
     listed_source_end: i64,
     /// The first mirrored offset, if `mirror.topics.start` skipped older records.
     first_offset: i64,
-    /// For the reverse of a mirror that skipped old records: the destination keeps its records
-    /// below this offset.
+    /// The destination keeps its records below this offset, although the source lacks them. For
+    /// example, the mirror in the opposite direction may have skipped old records.
     kept_below: i64,
-    /// The source's log start offset, while the copy must not follow it.
+    /// The source's log start offset, while the destination must not delete up to it because the
+    /// source has a shorter retention than intended.
     ignored_source_start: Option<i64>,
-    /// When this process took the partition.
+    /// When the partition was assigned to this process.
     owned_since: Instant,
-    /// `None` until this owner has seen the copy reach a last stable offset of the source.
+    /// When the destination last had everything up to the source's last stable offset. `None` until
+    /// this process has seen such a moment.
     up_to_date: UpToDate<Option<Instant>>,
+    /// When the destination was last seen to have every offset of the source.
     completeness: Completeness<Instant>,
     /// The source has acknowledged records above its high watermark, which no fetch shows.
     has_unreplicated_source: bool,
@@ -126,7 +137,8 @@ pub(crate) struct Partition {
     metrics: PartitionMetrics,
 }
 
-/// The producer id depends on the `generation` in the partition's state.
+/// Builds the settings of an append machine. The producer ID is derived from `generation`, a
+/// counter in the partition's stored state.
 fn append_config(name: &TopicPartition, generation: i32, cx: &Context) -> AppendConfig {
     let max_batch_bytes = match cx.gate(&name.topic) {
         Some(TopicGate::Held(hold)) => hold.max_message_bytes,
@@ -205,7 +217,8 @@ impl Partition {
         &self.name
     }
 
-    /// The partition as an entry of a request.
+    /// The tag and the name, with which a request identifies the partition and its response finds
+    /// it again.
     pub(crate) fn target(&self) -> (Tag, TopicPartition) {
         (self.tag, self.name.clone())
     }
@@ -297,8 +310,9 @@ impl Partition {
         &self.logs
     }
 
-    /// The logs with the newest ends of the source. Only for operators: no fetch has shown that
-    /// these ends belong to the copied log.
+    /// The offsets of both logs, with the newest known end offsets of the source. Only for display
+    /// to operators: these may come from ListOffsets, so no fetch has confirmed that they belong to
+    /// the log that was copied.
     pub(crate) fn shown_logs(&self) -> Logs {
         let newest = |fetched| self.source.listed_ends().unwrap_or(fetched);
         Logs {
@@ -411,8 +425,8 @@ impl Partition {
         self.bulk.end();
     }
 
-    /// Drops the queue to free its memory. The batches are fetched again from the machine's cursor,
-    /// or from the end of the hole that it fills.
+    /// Drops the queue to free its memory. The batches are fetched again from the next offset that
+    /// the destination needs, or from the end of the hole that is being filled.
     pub(crate) fn drop_queue(&mut self) {
         self.queue
             .clear(self.machine.position(), self.machine.is_filling());
@@ -424,12 +438,14 @@ impl Partition {
             .push_hole(end_offset, epoch, self.machine.is_filling());
     }
 
-    /// A partition that cannot append for some time drops its queue. A hole stays if this process
-    /// may not fill it now.
+    /// Drops the queued batches of a partition that has been unable to append for some time, to
+    /// free their memory. A hole at the front of the queue stays queued, because this process may
+    /// just not be allowed to fill it yet.
     pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
         let is_held_back = match self.bulk.gate() {
             Gate::Shut => true,
-            // A hole is sent together with the batches after it.
+            // Holes are being filled with placeholder records. A hole is then sent together with
+            // the batches after it, so those must stay queued.
             Gate::Bulk(_) => false,
             Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
         };
@@ -443,7 +459,8 @@ impl Partition {
 
     // ---- facts
 
-    /// True if the partition awaits no response of the destination, and no end of a takeover.
+    /// True if the partition awaits no response from the destination, and truemirror is not leading
+    /// it as a broker (a *takeover*).
     pub(crate) fn is_drained(&self) -> bool {
         self.machine.in_flight() == 0
             && !self.machine.is_filling()
@@ -451,8 +468,8 @@ impl Partition {
             && !self.takeover.is_led()
     }
 
-    /// True if the copy is complete and waits for nothing, so that a tick has no work. Most
-    /// partitions of a cluster are idle.
+    /// True if the partition is caught up and waits for nothing, so that the periodic checks can
+    /// skip it. Most partitions of a cluster are idle.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state();
         let recorded = self.recorded.value().state;
@@ -478,8 +495,8 @@ impl Partition {
         self.logs.destination_high_watermark >= Some(self.machine.acknowledged_end())
     }
 
-    /// True if the destination has all records of the source up to the machine's cursor, and must
-    /// keep them.
+    /// True if the partition is MIRRORING and knows where to append next. The destination then has
+    /// all records of the source up to that offset, and must keep them.
     pub(crate) fn is_copied(&self) -> bool {
         self.shown_state() == PartitionState::Mirroring && self.machine.is_positioned()
     }
@@ -490,14 +507,15 @@ impl Partition {
             || self.bulk.is_running() && self.state().copies()
     }
 
-    /// True if fetched batches may be appended. A new leader of the source must first confirm the
-    /// copied records.
+    /// True if fetched batches may be appended. After a leader change on the source, a fetch must
+    /// first confirm that the new leader has the copied records.
     pub(crate) fn may_append(&self) -> bool {
         self.state().copies() && self.source.unconfirmed_since().is_none()
     }
 
-    /// True if the next batch may be sent with this permission. A stop needs the lease, because
-    /// the next owner may end it at a lower offset.
+    /// True if the next batch may be sent with this permission. During a stop, `Continue` is not
+    /// enough: the process has lost contact with its group, and another one may be completing the
+    /// stop at a lower offset.
     pub(crate) fn may_send(&self, permission: AppendPermission, now_ms: i64) -> bool {
         match permission {
             AppendPermission::All => true,
@@ -508,7 +526,8 @@ impl Partition {
         }
     }
 
-    /// True if only the end of the destination's log matters to a stop.
+    /// True in the last steps of a stop, which copy nothing more and fence late appends. Only the
+    /// end of the destination's log matters then.
     pub(crate) fn is_fencing(&self) -> bool {
         self.state().stop().is_some_and(|stop| stop.is_last())
     }
@@ -518,7 +537,7 @@ impl Partition {
         self.state().stop()?.undecided()
     }
 
-    /// The number of decided offsets of the source that are not fetched yet.
+    /// The number of offsets below the source's last stable offset that are not fetched yet.
     pub(crate) fn unfetched(&self) -> i64 {
         let end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
         end.map_or(0, |end| end.saturating_sub(self.queue.reading().offset))
@@ -584,8 +603,9 @@ impl Partition {
         }
     }
 
-    /// The offsets that must still be compared with the source. Reading the log narrows the range
-    /// that the append machine is unsure about, usually to nothing.
+    /// Returns the offsets at which an append may have landed wrongly, and which must still be
+    /// compared with the source. The append machine knows a rough range. Reading the end of the log
+    /// (`tail`) narrows it, usually to nothing.
     fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
         if self.tail.is_judged() || self.machine.is_positioned() {
             self.tail.unconfirmed()
@@ -607,7 +627,8 @@ impl Partition {
     }
 
     /// The time since the destination last had everything that the source had. `None` until this
-    /// owner has seen such a moment: its own start says nothing about older records.
+    /// process has seen such a moment, because records may have been waiting since before it was
+    /// assigned the partition.
     pub(crate) fn known_lag(&self, now: Instant) -> Option<Duration> {
         let since = self
             .up_to_date
@@ -616,21 +637,25 @@ impl Partition {
         Some(now.saturating_duration_since(since))
     }
 
-    /// Follows the state note which says that the source has unreplicated records. A failover also
-    /// removes that note, so its removal proves replication only while the source is reachable.
+    /// Updates `has_unreplicated_source`. `is_noted` tells whether the state topic says that the
+    /// source has unreplicated records. A failover also removes that entry, so its absence proves
+    /// that they were replicated only while the source is reachable.
     pub(crate) const fn follow_unreplicated(&mut self, is_noted: bool, is_source_reachable: bool) {
         if is_noted || is_source_reachable {
             self.has_unreplicated_source = is_noted;
         }
     }
 
-    /// The part of the lag that this owner has seen.
+    /// Like `known_lag`, but if this process has never seen the partition caught up, counts from
+    /// when it was assigned the partition.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
         let since = self.up_to_date.at().unwrap_or(self.owned_since);
         now.saturating_duration_since(since)
     }
 
-    /// A source that has not responded for longer than `long_poll` may have newer records.
+    /// Updates the time at which the destination was last caught up. A source that has not
+    /// responded for longer than `long_poll` may have newer records, so its end offsets count only
+    /// as of its last response.
     pub(crate) fn update_lag(&mut self, now: Instant, long_poll: Duration) {
         if self.follows_source()
             && let Some(source) = self.logs.source_ends
@@ -648,7 +673,8 @@ impl Partition {
     }
 
     fn update_completeness(&mut self) {
-        // A new leader of the source may lack copied records, so its ends prove nothing yet.
+        // A new leader of the source may lack copied records, so its end offsets prove nothing
+        // until a fetch has confirmed them.
         if self.follows_source()
             && self.source.unconfirmed_since().is_none()
             && let Some(source) = self.logs.source_ends
@@ -659,9 +685,10 @@ impl Partition {
         }
     }
 
-    /// The time since the copy was last seen to have every offset of the source.
+    /// The time since the destination was last seen to have every offset of the source.
     fn age(&mut self, now: Instant) -> Option<Duration> {
-        // A repair can delete the whole copy before this partition restarts.
+        // After a permanent failure the age is unknown, because a repair can delete all mirrored
+        // records before this partition restarts.
         if self.recorded().value().has_failed_for_good() || self.has_unreplicated_source {
             return None;
         }
@@ -671,8 +698,9 @@ impl Partition {
         Some(now.saturating_duration_since(complete_at))
     }
 
-    /// The age that bounds the loss of a failover while the source is unreachable. It is then
-    /// impossible to tell whether the oldest records that the copy is missing have expired there.
+    /// Like `age`, for bounding the loss of a failover while the source is unreachable. `None` if
+    /// the destination's log starts later than it should: without the source, it is impossible to
+    /// tell whether those oldest records have expired there too.
     fn age_without_source(&mut self, now: Instant) -> Option<Duration> {
         let starts = self.logs.destination_start.zip(self.logs.source_start);
         let starts_late = starts.is_some_and(|(copy, source)| copy > source.max(self.first_offset));
