@@ -1,8 +1,8 @@
 //! Kafka's basic types: ids, epochs, sequence numbers, topic partitions and the record batch
 //! header.
 //!
-//! Offsets are plain `i64`. Their names tell the cluster and the bound: `_end` is the next offset
-//! (exclusive), `_start` and `_offset` are inclusive.
+//! Offsets are plain `i64`. The name of an offset says which cluster it belongs to, and whether it
+//! is inclusive: `_end` is the next offset (exclusive), `_start` and `_offset` are inclusive.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -67,8 +67,8 @@ impl fmt::Display for ProducerEpoch {
 pub struct Sequence(pub i32);
 
 impl Sequence {
-    /// The sequence that a log without holes gives to the record at `offset`, if sequences began
-    /// with offsets.
+    /// Returns the sequence number that the record at `offset` would have if one producer had
+    /// written every offset of the log, starting with sequence 0 at offset 0.
     pub fn of_offset(offset: i64) -> Self {
         Self(i32::try_from(offset.rem_euclid(i64::from(i32::MAX) + 1)).unwrap_or(0))
     }
@@ -98,8 +98,9 @@ impl TopicId {
         self.0 == [0; 16]
     }
 
-    /// True if a topic that was recorded with this id can have the `listed` id now. An upgrade of
-    /// the cluster gives existing topics their first ids.
+    /// Returns true if a topic that was recorded with this id can be the one that has the id
+    /// `listed` in current metadata. A zero id matches any, because an upgrade of the cluster gives
+    /// existing topics their first ids.
     #[doc(hidden)]
     pub fn may_have_become(self, listed: Self) -> bool {
         self.is_zero() || self == listed
@@ -260,8 +261,8 @@ impl BatchHeader {
         self.attributes & bit != 0
     }
 
-    /// True if each offset has a data record with its own time. Only such records can move into
-    /// another batch.
+    /// Returns true if the batch can be merged with its neighbours: each of its offsets has a data
+    /// record with its own timestamp. Only such records can move into another batch.
     #[doc(hidden)]
     pub fn is_joinable(&self) -> bool {
         i64::from(self.record_count) == i64::from(self.last_offset_delta) + 1

@@ -17,8 +17,9 @@ use truemirror_kafka::offsets::transactions::transactional_ids;
 /// slow broker must not delay the results of the others.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Skips brokers that fail or respond slowly. Finding no sign never proves that there is no such
-/// application, and the command says so.
+/// Queries the destination's groups and transactional IDs for signs. Skips brokers that fail or
+/// respond slowly. That is acceptable because finding no sign never proves that there is no such
+/// application, and the command's output says so.
 #[truemirror_host::boxed]
 pub async fn read_signs(destination: &Cluster) -> Signs {
     let brokers: Vec<BrokerId> = destination.leaders().brokers.keys().copied().collect();
@@ -39,7 +40,8 @@ pub async fn read_signs(destination: &Cluster) -> Signs {
 }
 
 async fn signs_of_groups(destination: &Cluster, broker: BrokerId) -> Option<Signs> {
-    // The connections for groups and for metadata are left free for the failover itself.
+    // Use the connection for log comparisons, so that those for group and metadata requests stay
+    // free for the failover itself.
     let connection = destination.broker(broker, Lane::Compare).await.ok()?;
     let request_timeout = destination.options().request_timeout;
     let groups = list_groups(&connection, request_timeout).await.ok()?;
@@ -56,7 +58,8 @@ async fn signs_of_groups(destination: &Cluster, broker: BrokerId) -> Option<Sign
     Some(signs.collect())
 }
 
-/// The destination knows only the ids of applications that have run there.
+/// Looks for signs among the destination's transactional IDs. These show only applications that
+/// have already run on the destination.
 async fn signs_of_transactional_ids(destination: &Cluster) -> Signs {
     let request_timeout = destination.options().request_timeout;
     let ids = transactional_ids(destination, &[], request_timeout).await;

@@ -1,7 +1,7 @@
-//! Counts the records that were not mirrored when a topic was stopped, and so exist only on the
-//! source. The process that mirrored a partition (its *owner*) reports where it stopped. If the
-//! source is reachable, this file reads the log after that offset (the *tail*) to get a more
-//! precise count. `stop_results` stores the result.
+//! Counts the records that exist only on the source after a switch or failover has ended the
+//! mirroring of a topic (its *stop*). The process that mirrored a partition (its *owner*) reports
+//! at which offset it stopped. If the source is reachable, this file reads the log after that
+//! offset (the *tail*) to get a more precise count. `stop_results` stores the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,8 @@ impl LeftRecords<'_> {
             let partitions = indexes.map(|index| TopicPartition::of(topic, *index));
 
             let record = model.topic(&context.mirror, topic).unwrap_or_default();
-            // A recreated topic no longer has the records that the stop left behind.
+            // If the source topic has been recreated, the unmirrored records are gone, so there is
+            // nothing to read.
             let is_original = !is_gone(record.source_topic_id, listing.id_of(topic));
             if stops.get(topic).is_some_and(|stop| stop.is_uncopied) {
                 uncopied.extend(partitions);
@@ -67,7 +68,9 @@ impl LeftRecords<'_> {
             }
         }
 
-        // A topic with an error has no partitions in the listing.
+        // Handle the topics for which the source's metadata has an error, and therefore no
+        // partitions. Their tails cannot be read. The exception is a topic that was known to be
+        // deleted on the source when it failed over (`Revived`), which has no tail.
         let revived = model.noted_topics(NoteKind::Revived, &context.mirror);
         for (name, partition) in stopped.iter_mut() {
             let listed = listing.topics.get(&name.topic);
@@ -90,8 +93,10 @@ impl LeftRecords<'_> {
         }
     }
 
-    /// No owner knows up to where these logs match, so their records are compared. The result is
-    /// only a lower bound, because a failback may have removed source records since the stop.
+    /// Counts the missing records of topics that this mirror had not begun to copy when they were
+    /// stopped. No owner knows up to where these logs match, so their records are compared. The
+    /// result is only a lower bound, because a failback may have removed source records since the
+    /// stop.
     async fn compare_uncopied(&self, partitions: Vec<TopicPartition>) -> Stopped {
         let context = self.context;
         let listing = timeout(RESPONSE_TIMEOUT, context.destination.refresh(Topics::All)).await;
@@ -107,8 +112,9 @@ impl LeftRecords<'_> {
             counts = count_missing(context, &listing, &copies, &originals, COUNTING_TIMEOUT).await;
         }
 
-        // In a conflict, an earlier failover already ended mirroring, so these records were written
-        // after it.
+        // A conflict means that each cluster was made active without knowledge of the other. An
+        // earlier failover then already ended mirroring, so these records were written after it,
+        // and do not count as records that should have been mirrored (`decided_records`).
         let plan = context
             .states
             .pairing(&context.mirror)
@@ -148,7 +154,8 @@ impl LeftRecords<'_> {
             .await
             .into_known();
 
-        // One lost request must not leave a loss unknown.
+        // Ask a second time for the offsets that are missing, so that one lost request does not
+        // leave the count unknown.
         let mut unread = partitions.clone();
         unread.retain(|name| !originals.contains_key(name));
         originals.extend(
@@ -187,7 +194,8 @@ impl LeftRecords<'_> {
         let start = partition.end_offset.max(source.log_start);
         let log = log.within(RESPONSE_TIMEOUT);
 
-        // The reverse mirror starts writing to the source as soon as the topic is writable here.
+        // If there is a reverse mirror, it starts writing to the source as soon as the destination
+        // topic is writable. Its records are not lost ones, so the count ends at the first of them.
         let has_pair = self.context.states.pairing(&self.context.mirror).is_some();
         let read = TailRead {
             log,
@@ -201,13 +209,15 @@ impl LeftRecords<'_> {
         };
         let counted = read.count(deadline).await;
 
-        // If the owner got no response from the source, any committed record may predate the stop.
+        // `decided_end` is the source's last stable offset before the stop. If the owner got no
+        // response from the source, it is unknown. Any committed record may then predate the stop.
         let decided_end = partition.decided_end.unwrap_or(source.last_stable);
         let decided_end = decided_end.min(counted.end_offset).max(start);
         let deciding = count_committed(&read.log, start, decided_end);
         let open = counted.uncopied.open.as_ref().map_or(0, Vec::len);
 
-        // If the count has ended at a record of the reverse mirror, all later ones are copies too.
+        // Records above the high watermark count only if the read got that far. Otherwise it has
+        // ended at a record of the reverse mirror, and all later ones are mirrored records too.
         let unreplicated =
             (counted.end_offset == source.high_watermark).then(|| source.unreplicated());
         SourceTail {
@@ -222,8 +232,9 @@ impl LeftRecords<'_> {
     }
 }
 
-/// The result for a partition that exists only on the source. A stop does not create partitions for
-/// a topic that was paused or had failed.
+/// Returns the result for a partition that exists only on the source. A stop does not create
+/// missing partitions for a topic that was paused or had failed (`Halted`), so partition 0 shows
+/// whether that is the cause.
 fn without_copy(
     name: &TopicPartition,
     source: Option<SourceOffsets>,

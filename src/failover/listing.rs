@@ -1,5 +1,5 @@
-//! Fetches a fresh list of a mirror's topics from the source, so that a stop or a forecast also
-//! covers topics that were created moments ago. It does not create them on the destination;
+//! Fetches a fresh list of a mirror's topics from the source, so that a failover or its forecast
+//! also covers topics that were created moments ago. It does not create them on the destination;
 //! `sync::topics` does.
 
 use std::collections::BTreeMap;
@@ -21,15 +21,19 @@ const UNREACHABLE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
 /// The timeout for a listing. The operator waits for it.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lists the source of one mirror. Cheap to clone.
+/// Lists the source topics of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Lister {
     pub context: MirrorContext,
     pub selector: TopicSelector,
+    /// What the mirror does if a destination topic has diverged from its source.
     pub on_divergence: OnDivergence,
 }
 
 impl Lister {
+    /// Returns the selected source topics. The result is `Gone` if the source was already
+    /// unreachable and still is, or has been replaced by another cluster. It is `Unknown` if only
+    /// this request failed.
     pub async fn list(&self) -> Listing {
         let contact = self.context.source_contact.view();
         let is_long_silent = contact
@@ -68,6 +72,7 @@ impl Lister {
         another_source(cluster_id, configured_id, recorded_id).is_some()
     }
 
+    /// Returns which mirrors use, or have used, this topic name on the destination.
     pub(crate) fn claims(&self, topic: &Arc<str>) -> TopicClaims {
         let model = self.context.states.model();
         TopicClaims {

@@ -1,7 +1,8 @@
-//! Keeps the standby's producer IDs above those of the active cluster, for pairs with
-//! `shared_address`. A running producer keeps its ID when it moves to the standby. If another
-//! producer had the same ID there, the broker would drop batches as duplicates. So this job
-//! requests IDs from the standby and discards them until it is far enough ahead.
+//! Keeps the standby's producer IDs above those of the active cluster, if clients reach both
+//! clusters through one address (`shared_address`). A running producer keeps its ID when it moves
+//! to the standby. If another producer had the same ID there, the broker would drop batches as
+//! duplicates. So this job requests IDs from the standby and discards them until it is far enough
+//! ahead.
 //!
 //! It runs in the process that coordinates the mirror, and holds no lock, so it cannot delay a
 //! failover. `domain::failover::producer_ids` chooses the margin.
@@ -29,12 +30,13 @@ use truemirror_wire::error_code::ErrorCode;
 /// The pause between two checks of the clusters' roles, and before a retry.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A round advances the standby for a second, in bursts of requests.
+/// Each round of the job requests IDs from the standby for one second, in this many bursts.
 const BURSTS_PER_ROUND: i64 = 20;
 const BURST_TIME: Duration = Duration::from_millis(50);
 const IDS_PER_BURST: i64 = IDS_PER_SECOND / BURSTS_PER_ROUND;
 
-/// A broker has no ID while it fetches its next block from the controller.
+/// How often to ask a broker for IDs. It has none to hand out while it fetches its next block of
+/// IDs from the controller.
 const ATTEMPTS: usize = 20;
 
 /// The latest producer ID that each broker has handed out.
@@ -42,6 +44,7 @@ type LastIds = BTreeMap<BrokerId, i64>;
 
 /// Why the standby is not known to be far enough ahead.
 enum MarginProblem {
+    /// The cause is known, such as IDs that are still too low or a missing permission.
     Known(String),
     /// A request failed. This is reported only if it persists.
     Unanswered(String),
@@ -63,11 +66,13 @@ pub async fn run(context: MirrorContext, pairing: Arc<Pairing>) {
 struct IdJob<'j> {
     context: &'j MirrorContext,
     pairing: &'j Pairing,
-    /// Includes the IDs of brokers that have since gone down.
+    /// The highest producer ID seen on the active cluster, including on brokers that have since
+    /// gone down.
     highest_active: i64,
     /// The ID that the standby's brokers are advancing to.
     goal: Option<i64>,
-    /// `None` until the first comparison since the destination became the standby.
+    /// When to compare the IDs of both clusters again. `None` until the first comparison since the
+    /// destination became the standby.
     next_comparison: Option<Instant>,
 }
 
@@ -82,7 +87,8 @@ impl Periodic for IdJob<'_> {
         if plan.topics_at(Direction::Source).next().is_none() {
             return self.rest(None);
         }
-        // If both sites advanced their IDs, each would chase the other.
+        // Only one cluster may advance its IDs. If each were the standby for some topics, and both
+        // advanced, each would chase the other forever.
         if plan.standby.is_none() {
             let destination = self.context.destination.name();
             let cause = format!("{destination} is not known to be the standby for all topics");
@@ -201,8 +207,8 @@ async fn last_ids(cluster: &Cluster) -> Result<LastIds, MarginProblem> {
     Ok(brokers.into_iter().zip(ids).collect())
 }
 
-/// Takes up to `count` IDs, and returns the highest. An ID without a transactional ID or a record
-/// leaves no state on the broker.
+/// Requests up to `count` producer IDs, and returns the highest. This leaves no state on the
+/// broker, because the IDs have no transactional ID and never write a record.
 async fn take_ids(cluster: &Cluster, broker: BrokerId, count: i64) -> Result<i64, MarginProblem> {
     let name = cluster.name();
     let unanswered = |cause: String| {

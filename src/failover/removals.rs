@@ -31,11 +31,13 @@ use truemirror_wire::mirror_rpc::{MirrorRemovals, PartitionCut, RemovalQuery, To
 /// Topics that are compared at the same time.
 const COMPARED_AT_ONCE: usize = 4;
 
-/// The fraction of the timeout that a pair spends comparing logs. The rest is reserved for
-/// computing an upper bound.
+/// The fraction of the timeout that is spent comparing logs, if there is also a mirror in the
+/// opposite direction. The rest is reserved for computing an upper bound from the offsets alone, in
+/// case the comparison does not finish.
 const SHARE_OF_COMPARISON: f64 = 0.8;
 
-/// How long to wait for the source's state topic. Without it, whole logs are compared.
+/// How long to wait for truemirror's state topic on the source, which says up to where the logs are
+/// known to match. Without it, whole logs are compared.
 const SOURCE_STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for reading the offsets of the old copy of a recreated topic.
@@ -47,6 +49,8 @@ pub struct Previews {
     pub context: MirrorContext,
     pub settings: Arc<Settings>,
     pub state_topic: Arc<str>,
+    /// Joins the destination as a temporary broker to truncate logs. `None` if that is not
+    /// configured.
     pub takeover: Option<Takeover>,
 }
 
@@ -66,7 +70,8 @@ impl Previews {
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
 
-        // Only `recover` approves the replacement of an old copy.
+        // The old copy of a recreated topic is replaced only if `recover` approves it, so it is
+        // left out of the preview for the other commands (`query.starts`).
         let mut recreated = model.unmirrored_for(mirror, UnmirroredCause::Recreated);
         let mut names = query.topic_names.clone();
         let old_copies: Vec<_> = names
@@ -78,8 +83,8 @@ impl Previews {
 
         names.retain(|name| {
             let record = model.topic(mirror, name).unwrap_or_default();
-            // Rescue topics are never mirrored. For them, `recover` only acknowledges the required
-            // action.
+            // Rescue topics, which hold saved diverged records, are never mirrored and so lose
+            // nothing. For them, `recover` only acknowledges the action that `status` asks for.
             !is_rescue_topic(name) && (query.starts || record.desired == DesiredState::Mirroring)
         });
 
@@ -104,7 +109,8 @@ impl Previews {
         }
     }
 
-    /// The source has deleted the original, so every record counts.
+    /// Previews the replacement of the old copy of a recreated topic. The source has deleted the
+    /// original, so every record of the copy counts as removed.
     async fn preview_old_copy(&self, topic_name: Arc<str>) -> TopicRemoval {
         let destination = &self.context.destination;
         let topics = from_ref(&topic_name);
@@ -155,7 +161,8 @@ impl Previews {
         }
     }
 
-    /// Leaves out the topics that lose no record. A topic whose preview fails has only a reason.
+    /// Previews these topics by comparing their logs. Leaves out the topics that lose no record. A
+    /// topic whose preview fails has only a reason.
     async fn preview_topics(
         &self,
         names: Vec<Arc<str>>,
@@ -279,8 +286,9 @@ impl Previews {
         let takeover = takeover.map(|takeover| takeover.of(subject.clusters.destination.clone()));
         let previewing = subject.preview(takeover.as_ref());
 
-        // A topic whose comparison starts too late may well be identical, so it is not given an
-        // upper bound.
+        // If the comparison does not finish by `compare_until`, report an upper bound instead. That
+        // does not apply to a topic whose comparison only starts after that time: it may well be
+        // identical on both clusters, so it is compared until the overall deadline.
         let has_pair = self.context.states.pairing(mirror).is_some();
         let preview = if has_pair && Instant::now() < compare_until {
             match timeout_at(compare_until, previewing).await {

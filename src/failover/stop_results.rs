@@ -1,8 +1,8 @@
-//! Records the result of a switch or failover for each topic: where its partitions stopped, and how
-//! many records were left on the source. The job runs in the mirror's coordinator. It collects
-//! reports from the processes that mirrored the partitions (their *owners*), and `left_records`
-//! counts the rest. A stop never waits for this job, and `domain::failover::stop_result` interprets
-//! the results.
+//! Records the result of each *stop*, which is the end of a topic's mirroring in a switch or
+//! failover: at which offsets its partitions stopped, and how many records were left on the source.
+//! The job runs in the process that coordinates the mirror. It collects reports from the processes
+//! that mirrored the partitions (their *owners*), and `left_records` counts the rest. A stop never
+//! waits for this job, and `domain::failover::stop_result` interprets the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,10 +35,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How many metadata requests to try if the source was responding during the stop.
 const LISTING_ATTEMPTS: usize = 3;
 
-/// Asks the owners of the mirror's partitions, in all processes.
+/// A callback that collects the owners' reports from all processes.
 pub type Observe = Arc<dyn Fn() -> BoxFuture<'static, Observations> + Send + Sync>;
 
-/// Runs until the mirror stops.
+/// Runs the job until the mirror shuts down.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, observe: Observe) {
     let job = ResultJob {
@@ -79,7 +79,8 @@ impl Periodic for ResultJob {
 }
 
 impl ResultJob {
-    /// The stops without a result whose partitions are all STOPPED. Only the coordinator has any.
+    /// Returns the stops that have no result yet, and whose partitions are all STOPPED. Returns
+    /// none unless this process coordinates the mirror.
     fn ended_stops(&self) -> BTreeMap<Arc<str>, StopNote> {
         let MirrorContext {
             mirror,
@@ -102,7 +103,8 @@ impl ResultJob {
             (value.state != PartitionState::Stopped).then_some(())
         });
         for MirrorPartition { partition, .. } in unstopped.keys() {
-            // An earlier topic with the same name may have left states for additional partitions.
+            // Ignore partitions that the destination does not have. Their states may be left over
+            // from an earlier topic with the same name and more partitions.
             let is_left_over = leaders.partition(partition).is_none()
                 && model
                     .topic(mirror, &partition.topic)
@@ -129,8 +131,9 @@ impl ResultJob {
             listing = self.list_source(stops).await;
         }
         if let Some(listing) = &listing {
-            // An owner that skips the final catch-up queries the source's end offset while it
-            // stops, without waiting for the response.
+            // An owner that stops without mirroring the last records asks the source for its end
+            // offset, but does not wait for the response. Its first report can therefore lack that
+            // offset, so collect the reports again for a short while.
             let deadline = Instant::now() + RESPONSE_TIMEOUT;
             while stopped.values().any(awaits_source_end) && Instant::now() < deadline {
                 sleep(2 * SPACING).await;
@@ -180,7 +183,8 @@ impl ResultJob {
 
             let copied_end = || model.history(&key).map_or(0, |turn| turn.copied_end);
             let partition = match observations.get(&key.partition).and_then(|seen| seen.stop) {
-                // For a topic that was not being mirrored, any report belongs to an earlier stop.
+                // The mirror had not begun to copy this topic, so any report belongs to an earlier
+                // stop.
                 _ if stop.is_uncopied => StoppedPartition::at(copied_end(), Ending::Uncopied),
                 Some(reported) => reported,
                 None => StoppedPartition::at(copied_end(), Ending::Unreported),
@@ -190,7 +194,8 @@ impl ResultJob {
         stopped
     }
 
-    /// False if the source shows no sign of life, so that a failover does not wait for it again.
+    /// Returns false if the source has not responded recently or during the stop. It is then not
+    /// queried, so that the result of a failover is not delayed by another timeout.
     fn may_source_respond(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &Stopped) -> bool {
         let since_last_answer = self.context.source_contact.view().since_last_answer;
         let mut partitions = stopped.values();

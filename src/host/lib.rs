@@ -111,7 +111,8 @@ pub fn stdout() -> Box<dyn Write + Send> {
     Box::new(io::stdout())
 }
 
-/// A simulation has no terminal, even if its test runs in one.
+/// Returns true if stdout is a terminal. Always false in a simulation, even if its test runs in a
+/// terminal.
 pub fn is_stdout_terminal() -> bool {
     #[cfg(any(test, feature = "testing"))]
     if simulated::is_active() {

@@ -10,7 +10,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-/// Each pool has [`count`] workers, so a short job never waits for the end of a long job.
+/// The pool that runs a job. Each pool has its own [`count`] workers, so the short jobs of
+/// caught-up partitions never wait for the long jobs of lagging ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
     /// For partitions that are caught up.
@@ -36,7 +37,8 @@ pub async fn run<T: Send + 'static>(
     static CURRENT: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
     static BACKLOG: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
 
-    // Another thread would change the order of a simulation's events.
+    // A simulation runs the job inline, because another thread would change the order of its
+    // events.
     if is_simulated() {
         return Some((job(), Duration::ZERO));
     }
@@ -61,7 +63,8 @@ fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
-/// The program's runtime has several threads, and the runtime of a simulation has one.
+/// Detects a simulation by its runtime, which has one thread. The real program's runtime has
+/// several.
 fn is_simulated() -> bool {
     let has_one_thread = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread;
     cfg!(feature = "testing") && Handle::try_current().is_ok_and(has_one_thread)
@@ -76,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_full_pool_delays_only_its_own_jobs() {
+    async fn a_full_worker_pool_delays_only_its_own_jobs() {
         let mut ends = Vec::new();
         let mut jobs = Vec::new();
         for _ in 0..count() {

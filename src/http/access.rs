@@ -78,7 +78,8 @@ struct TokenDigest {
 impl TokenDigest {
     fn read(source: &SecretSource) -> Result<Self, FileError> {
         let token = read_secret(source).map_err(|error| FileError::new(&error))?;
-        // Otherwise every request would be rejected for no apparent reason.
+        // Fail now for a token that no HTTP header can carry. Otherwise every request would be
+        // rejected for no apparent reason.
         if !token.expose().bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(FileError::of(format!(
                 "{source} does not contain a bearer token, which is one line of printable ASCII \

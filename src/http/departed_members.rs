@@ -16,21 +16,23 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(6 * 3600);
 #[derive(Debug, Default)]
 pub(super) struct DepartedMembers {
     present: BTreeSet<String>,
-    /// The oldest first.
+    /// The name of each missing member and when it left, the oldest first.
     missing: VecDeque<(String, Instant)>,
 }
 
 #[derive(Serialize)]
 pub(super) struct MissingJson {
+    /// The name of the process.
     sidecar: String,
     age_seconds: u64,
 }
 
 impl DepartedMembers {
-    /// Records the current members. A new name replaces a missing one: a container can return under
-    /// another name.
+    /// Records the current members. A member with a new name takes the place of the oldest missing
+    /// one, because a container can return under another name.
     pub(super) fn update(&mut self, members: BTreeSet<String>, now: Instant) {
-        // This process is not currently in the group itself, so it knows nothing about the others.
+        // An empty list means that this process is not currently in the group itself, so it knows
+        // nothing about the others.
         if members.is_empty() {
             return;
         }

@@ -43,12 +43,13 @@ truemirror: paths of this endpoint
 
 pub(super) struct Endpoint {
     sources: Sources,
+    /// The cached response of `/api/v1/readiness`.
     verdicts: SharedReport,
     applications: SharedReport,
     history: Arc<History>,
     token: Option<BearerToken>,
-    /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones
-    /// wait.
+    /// Lets only one request at a time build a large response, because gathering 100,000 metric
+    /// series takes megabytes of memory. Later requests wait.
     one_at_a_time: Arc<Mutex<()>>,
 }
 
@@ -176,8 +177,8 @@ impl Endpoint {
         self.json(headers, encode).await
     }
 
-    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000
-    /// partitions are megabytes.
+    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do, because the
+    /// JSON of 5,000 partitions takes megabytes.
     async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
     where
         F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,

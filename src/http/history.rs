@@ -15,10 +15,11 @@ use super::StatusSource;
 use super::departed_members::{DepartedMembers, MissingJson};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
-/// Six hours. A mirror takes about 100 KiB.
+/// The number of samples in six hours. They take about 100 KiB for each mirror.
 const KEPT_SAMPLES: usize = 1440;
 
-/// The samples of each mirror by name, and the processes that have left the group.
+/// The samples of each mirror by name, and the truemirror processes that have left the Kafka group
+/// that they share.
 #[derive(Debug, Default)]
 pub(super) struct History {
     mirrors: Mutex<BTreeMap<String, Series>>,
@@ -28,7 +29,7 @@ pub(super) struct History {
 #[derive(Debug, Default)]
 struct Series {
     samples: VecDeque<Sample>,
-    /// The records that each partition had mirrored at the last sample.
+    /// The number of records that each partition had mirrored at the last sample.
     counted: BTreeMap<(Arc<str>, i32), u64>,
 }
 
@@ -42,8 +43,8 @@ struct Sample {
 /// The lag of all partitions of a mirror that are not STOPPED.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Lag {
-    /// The sum of the known lags. `None` if no partition counts, or if the sum is 0 and a lag is
-    /// unknown.
+    /// The sum of the known lags. `None` if all partitions are STOPPED or there are none, or if the
+    /// sum is 0 and a lag is unknown.
     records: Option<i64>,
     /// True if the lag of a partition is unknown, so the sum is only a lower bound.
     is_minimum: bool,
@@ -62,7 +63,7 @@ impl Lag {
         let is_minimum = !mirror.source.reachable || has_unknown_lag;
         let known_lags = mirrored().filter_map(|partition| partition.known_lag());
         let sum = known_lags.fold(0, i64::saturating_add);
-        // A minimum of 0 would look like a mirror without lag.
+        // A lower bound of 0 says nothing, but in a chart it would look like a mirror without lag.
         let is_sum_meaningful = mirrored().next().is_some() && (sum > 0 || !is_minimum);
         let seconds = mirrored().filter_map(|partition| partition.lag_seconds);
 
@@ -135,7 +136,7 @@ impl History {
         self.departed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Mirrors that are not in `status` are forgotten.
+    /// Adds one sample for each mirror in `status`, and forgets all other mirrors.
     fn add(&self, status: &Status, now: Instant) {
         let members = status
             .group

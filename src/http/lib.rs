@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn browsers_get_the_status_page_without_a_token_and_other_clients_the_path_list() {
+    async fn browsers_get_the_status_page_without_a_token_and_other_clients_a_list_of_paths() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "t").unwrap();
         let token = BearerToken::new(&SecretSource::File(file.path().to_owned())).unwrap();
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn idle_connections_do_not_lock_their_address_out() {
+    async fn idle_connections_do_not_block_new_requests_from_the_same_address() {
         let running = start(&[]).await;
         let _held = hold_all(running.addr).await;
         let (head, _) = request(running.addr, "GET /livez").await;

@@ -36,7 +36,8 @@ const SCRIPT: &str = concat!(
     include_str!("page/applications.js"),
     include_str!("page/main.js"),
 );
-/// The manual's table of reason codes, from which the page takes its remedies.
+/// The manual's table of reason codes, which identify why something fails or waits. The page takes
+/// the remedy for each code from it.
 const FAILURES: &str = include_str!("../../docs/reference/reasons.md");
 
 struct Page {
@@ -64,8 +65,9 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
     }
 });
 
-/// The constants for the script: the reason codes in each category that it handles specially, and
-/// the current wording of stored reasons.
+/// Generates the constants for the script. `CODES` lists the reason codes in each category that the
+/// script handles specially. `REWORDINGS` maps the texts in which reasons are stored to the wording
+/// that is shown now.
 fn constants() -> String {
     let names = |fits: fn(Rules) -> bool| -> Vec<&str> {
         let codes = Code::ALL.iter().filter(|code| fits(code.rules()));

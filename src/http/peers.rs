@@ -1,6 +1,6 @@
 //! Builds the JSON of `/api/v1/peers`: the state and lag of the partitions that the other
-//! truemirror processes own. It converts their DescribeClusterMirrors responses, which the caller
-//! has fetched, to the field names of `/api/v1/status`.
+//! truemirror processes mirror. It converts their DescribeClusterMirrors responses, which the
+//! caller has fetched, to the field names of `/api/v1/status`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::status_json::ReasonJson;
 /// The response of another process to DescribeClusterMirrors.
 #[derive(Clone, Debug)]
 pub struct PeerResponse {
-    /// The member id of the process.
+    /// The member id of the process in the Kafka group that all truemirror processes share.
     pub sidecar: Arc<str>,
     /// Its mirrors, or why it did not respond.
     pub mirrors: Result<Vec<DescribedMirror>, String>,
@@ -78,7 +78,8 @@ fn mirror(described: &DescribedMirror) -> MirrorJson<'_> {
         last_error: job.error_message.as_deref(),
     });
     let partitions = described.topics.iter().flat_map(|topic| {
-        // A process names an owner only for its own partitions.
+        // Keep only the partitions that the responding process mirrors itself. It sets `sidecar`
+        // only for those.
         let own_partitions = topic
             .partitions
             .iter()
@@ -102,7 +103,7 @@ fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> Par
         reason: ReasonJson::of(described.error_message.as_deref()),
         retry_attempt: described.retry_attempt.max(0),
         next_retry_seconds: seconds(described.next_retry_ms),
-        // The protocol marks a failure that is not retried by a negative attempt.
+        // A negative `retry_attempt` is the protocol's way to say that a failure is not retried.
         permanent: described.retry_attempt < 0,
         source_last_stable_offset: known(described.source_offset),
         destination_high_watermark: known(described.destination_offset),
@@ -115,12 +116,12 @@ fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> Par
     }
 }
 
-/// The protocol uses -1 for an unknown value.
+/// Returns `None` for a negative value, because the protocol uses -1 for an unknown one.
 fn known(figure: i64) -> Option<i64> {
     (figure >= 0).then_some(figure)
 }
 
-/// A negative time is unknown.
+/// Converts milliseconds to seconds. Returns `None` for a negative time, which means unknown.
 fn seconds(millis: i64) -> Option<f64> {
     Some(Duration::from_millis(millis.try_into().ok()?).as_secs_f64())
 }

@@ -17,7 +17,8 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 pub(super) struct SharedReport(Mutex<Option<(Instant, Bytes)>>);
 
 impl SharedReport {
-    /// Holds the lock while the report is built, so that other readers wait for the same result.
+    /// Returns the cached report, or builds a new one with `inspect` if it is too old. Holds the
+    /// lock while the report is built, so that other readers wait for the same result.
     pub(super) async fn read(&self, inspect: Option<&ReportSource>) -> Option<Bytes> {
         let mut last = self.0.lock().await;
         if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= MAX_AGE) {

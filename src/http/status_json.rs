@@ -39,6 +39,7 @@ struct StatusJson<'s> {
 struct GroupJson<'s> {
     id: &'s str,
     generation: i32,
+    /// True while this process's group membership is recent enough for it to make decisions.
     may_decide: bool,
     members: Vec<MemberJson<'s>>,
 }
@@ -77,7 +78,9 @@ struct MirrorJson<'s> {
     stop_estimate_seconds: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     switch: Option<&'s str>,
+    /// The topics whose configs truemirror overrides while it mirrors them.
     held_topics: Vec<HeldTopicJson<'s>>,
+    /// Records that producers wrote to the source after mirroring of their topic was stopped.
     writes_after_stop: Vec<LateWritesJson<'s>>,
     partitions: Vec<PartitionJson<'s>>,
     other_partitions: Vec<OtherPartitionJson<'s>>,
@@ -97,6 +100,7 @@ struct LateProducerJson<'s> {
     transactional_id: Option<&'s str>,
 }
 
+/// The two mirrors in opposite directions that this mirror is one of.
 #[derive(Serialize)]
 struct PairJson<'s> {
     name: &'s str,
@@ -119,7 +123,7 @@ struct HeldConfigJson<'s> {
     differs: bool,
 }
 
-/// A partition that another process owns, or that has no owner.
+/// A partition that another truemirror process mirrors, or that none does.
 #[derive(Serialize)]
 struct OtherPartitionJson<'s> {
     topic: &'s str,
@@ -141,13 +145,14 @@ pub(super) struct ReasonJson {
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason_code: Option<String>,
-    /// A repair is in progress, and needs no operator action.
+    /// True if truemirror is repairing the cause automatically, so that no operator needs to act.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     under_repair: bool,
 }
 
 impl ReasonJson {
-    /// Splits a reason, as it is stored in the state topic, into its message and its code.
+    /// Splits a *reason*, the stored text that says why something fails or waits, into its message
+    /// and its code.
     pub(super) fn of(stored: Option<&str>) -> Self {
         let reason = stored.map(reason_text::decode);
         let reason = reason.as_ref();
@@ -260,7 +265,7 @@ fn cluster(cluster: &ClusterStatus) -> ClusterJson<'_> {
     }
 }
 
-/// `recorded` is this mirror's state in the state topic.
+/// Builds the JSON of one mirror. `recorded` is what truemirror's state topic has stored about it.
 fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) -> MirrorJson<'s> {
     let own_partition = |status: &'s PartitionStatus| {
         let desired = recorded.and_then(|recorded| recorded.topics.get(&status.topic));

@@ -38,7 +38,7 @@ pub struct ClusterReader<'c> {
 }
 
 impl ClusterReader<'_> {
-    /// The facts that need no request.
+    /// Returns the facts that are known without a request. All others are marked as not asked.
     pub fn unasked(self, name: &str) -> ClusterFacts {
         let cluster = self.cluster;
         ClusterFacts {
@@ -55,8 +55,9 @@ impl ClusterReader<'_> {
         }
     }
 
-    /// Requests the metadata of `topics`, and the members of truemirror's own `group`. Only a
-    /// request for all topics yields a listing, and also reads the ACLs.
+    /// Requests the metadata of `topics`, and the members of `group`, the Kafka group of the
+    /// truemirror processes. Only a request for all topics fills in `ClusterFacts::listing`, and
+    /// also reads the ACLs.
     #[truemirror_host::boxed]
     pub async fn facts(
         &self,
@@ -120,7 +121,8 @@ impl ClusterReader<'_> {
             .map_err(|_| Unread::Unreachable(format!("no response within {:?}", self.time_limit)))
     }
 
-    /// Runs a read within the time limit. `subject` completes "the cluster did not report".
+    /// Runs a read within the time limit. `subject` names what is read, for an error message of the
+    /// form "CLUSTER did not report SUBJECT".
     pub async fn read<T, E: Error + 'static>(
         &self,
         subject: &str,
@@ -140,7 +142,8 @@ impl ClusterReader<'_> {
         ))
     }
 
-    /// The cause for a broker's error code. An authorization failure is not transient.
+    /// Converts a broker's error code into an `Unread`. An authorization failure becomes
+    /// `Unread::Blocked`, because it is not transient.
     pub(crate) fn rejected(&self, subject: &str, code: ErrorCode) -> Unread {
         let cause = self.unread(subject, code);
         match code {
@@ -183,7 +186,8 @@ impl ClusterReader<'_> {
             .collect()
     }
 
-    /// The `scopes` whose groups truemirror is not authorized to describe.
+    /// Returns those `scopes` (sets of group names) whose groups truemirror is not authorized to
+    /// describe.
     pub async fn hidden_groups(&self, scopes: Vec<Scope>) -> Result<Vec<Scope>, Unread> {
         let probing = hidden_scopes(self.cluster, scopes, self.request_timeout());
         self.read("which groups truemirror may describe", probing)
@@ -234,7 +238,9 @@ impl ClusterReader<'_> {
         configs.ok_or_else(|| self.unread("its broker configs", "no broker describes them"))
     }
 
-    /// `rules` are all ACLs of the cluster.
+    /// Returns the settings of the cluster's authorizer. If the broker configs do not show whether
+    /// a resource without ACLs is open to all, a probe finds that out. `rules` are all ACLs of the
+    /// cluster.
     #[truemirror_host::boxed]
     pub async fn authorizer_settings(&self, rules: &BTreeSet<AclRule>) -> Result<Settings, Unread> {
         let shown = self.shown_settings().await;
@@ -269,8 +275,9 @@ impl ClusterReader<'_> {
     async fn shown_settings(&self) -> Result<Settings, Unread> {
         let configs = self.broker_configs().await?;
 
-        // A managed service may filter the settings that it shows, so a missing setting proves
-        // nothing.
+        // A managed service may filter the settings that it shows. If even the authorizer class is
+        // missing, other missing settings need not have their default values, so report them as
+        // unknown.
         if !configs.contains_key("authorizer.class.name") {
             return Ok(Settings::default());
         }

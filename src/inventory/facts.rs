@@ -16,13 +16,15 @@ pub struct ClusterFacts {
     /// The cluster's name as it appears in messages.
     pub name: String,
     pub bootstrap_servers: Vec<String>,
+    /// Builds the commands of Kafka's CLI tools that messages suggest for this cluster.
     pub tools: Tools,
     /// `None` until the cluster has responded for the first time.
     pub cluster_id: Option<Arc<str>>,
     /// True if the bootstrap servers now lead to a cluster with a different ID.
     pub is_replaced: bool,
-    /// The response to the first request, which may have named only a few topics.
+    /// The response to the first metadata request, which may have named only a few topics.
     pub contact: Seen<Arc<Metadata>>,
+    /// The metadata of all topics. Not asked if the first request named only some.
     pub listing: Seen<Arc<Metadata>>,
     /// The topics that the cluster had when it last responded.
     pub last_listing: Arc<Leaders>,
@@ -41,7 +43,7 @@ impl ClusterFacts {
         self.listing.value().map(Arc::as_ref)
     }
 
-    /// The id of a topic that the cluster has listed.
+    /// Returns the id of a topic; `None` if the cluster lacks the topic, or its topics are unknown.
     pub fn topic_id(&self, topic: &str) -> Option<TopicId> {
         self.metadata()?.id_of(topic)
     }

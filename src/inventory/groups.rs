@@ -1,6 +1,6 @@
 //! Reads the committed offsets and the members of the consumer groups on one cluster. The result
-//! also records which groups or coordinators could not be read, so that an unread group is never
-//! mistaken for one that does not exist.
+//! also records which groups or group coordinators could not be read, so that an unread group is
+//! never mistaken for one that does not exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ static ABSENT: GroupState = GroupState {
 /// One group on one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct GroupState {
-    /// By topic. A topic that is only assigned to a member has no offsets.
+    /// The committed offsets, by topic. A topic that is assigned to a member but has no committed
+    /// offsets has an empty entry.
     pub offsets: BTreeMap<Arc<str>, OffsetsByPartition>,
     /// `None` if the group has no members.
     pub active: Option<ActiveGroup>,
@@ -56,8 +57,9 @@ impl GroupState {
 /// The requested groups of one cluster.
 #[derive(Clone, Debug)]
 pub struct Groups {
+    /// The groups that the brokers have listed, each with its state or why it could not be read.
     pub listed: Readings<Arc<str>, GroupState>,
-    /// Whether every coordinator has listed its groups.
+    /// `Ok` if every group coordinator has listed its groups. Otherwise `listed` may lack some.
     pub coverage: Result<(), Unread>,
 }
 
@@ -71,8 +73,8 @@ impl Groups {
         }
     }
 
-    /// The state of `group`. If a complete listing does not contain it, it has no offsets and no
-    /// members.
+    /// Returns the state of `group`, or why it is unknown. If all group coordinators have responded
+    /// and none has the group, it has no offsets and no members.
     pub fn require(&self, group: &Arc<str>) -> Result<&GroupState, Unread> {
         match self.listed.require(group) {
             Err(Unread::NotAsked) => self.coverage.clone().map(|()| &ABSENT),
@@ -80,7 +82,7 @@ impl Groups {
         }
     }
 
-    /// Each group, and an error for each group or coordinator that could not be read.
+    /// Returns each group, and an error for each group or group coordinator that could not be read.
     pub fn all(&self) -> impl Iterator<Item = Result<(&Arc<str>, &GroupState), Unread>> {
         let errors = self
             .coverage
@@ -98,7 +100,8 @@ impl Groups {
 type GroupResults = BTreeMap<Arc<str>, Result<GroupState, Unread>>;
 
 impl ClusterReader<'_> {
-    /// Each broker has its own time limit, so an unresponsive one affects only its own groups.
+    /// Reads the selected groups from all brokers. Each broker has its own time limit, so an
+    /// unresponsive one affects only its own groups.
     #[truemirror_host::boxed]
     pub async fn groups(&self, is_selected: &(dyn Fn(&str) -> bool + Sync)) -> Groups {
         let brokers: Vec<BrokerId> = self.cluster.leaders().brokers.keys().copied().collect();

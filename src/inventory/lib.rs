@@ -1,6 +1,6 @@
-//! Reads facts about a cluster and its state topic, for the daemon and for every command. Each fact
-//! is known, absent, or unknown with a cause. This crate neither evaluates the facts nor changes a
-//! cluster.
+//! Reads facts about a cluster and about the topic in which truemirror stores its state there, for
+//! the daemon and for every command. Each fact is known, absent, or unknown with a cause. This
+//! crate neither evaluates the facts nor changes a cluster.
 //!
 //! These facts can be stale, so code that fences, truncates or deletes rereads them right before it
 //! acts. They are not an atomic snapshot either, so callers choose the order of their reads.

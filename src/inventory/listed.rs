@@ -18,7 +18,8 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// Lists these topics. The cluster's own timeouts limit this first request.
+    /// Fetches the metadata of these topics. `time_limit` applies only to later reads. This first
+    /// request is limited by the timeouts of the `cluster` client.
     pub async fn list(
         cluster: &Cluster,
         topics: Topics,

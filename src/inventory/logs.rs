@@ -22,7 +22,7 @@ use super::cluster::ClusterReader;
 /// The start and the high watermark of each copy whose leader has responded.
 pub type Copies = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 
-/// The logs of the source whose leader has responded.
+/// The offsets of each original whose leader has responded.
 pub type Originals = BTreeMap<TopicPartition, SourceOffsets>;
 
 /// The offsets of a log on the source.
@@ -44,14 +44,16 @@ impl SourceOffsets {
 
     /// The source offsets that come after the end of the copy, `copy_end`.
     pub fn range_after(self, copy_end: i64) -> Range<i64> {
-        // A copy is ahead of the last stable offset if the source has lost its tail.
+        // The copy can end after the source's last stable offset if the source has lost its last
+        // records. The range then starts at the last stable offset.
         let start = copy_end.min(self.last_stable).max(self.log_start);
         start..self.high_watermark.max(start)
     }
 }
 
-/// Call this before `read_originals`. In that order, ongoing mirroring can never make a copy appear
-/// to be ahead of its source.
+/// Reads the log start offset and the high watermark of each copy. Call this before
+/// `read_originals`. In that order, ongoing mirroring can never make a copy appear to be ahead of
+/// its source.
 pub async fn read_copies(
     destination: &Cluster,
     partitions: &[TopicPartition],
@@ -92,7 +94,8 @@ pub async fn read_originals(
     read(reader, partitions, kinds, to_log).await
 }
 
-/// Each leader has its own time limit, so an unresponsive broker affects only its own partitions.
+/// Reads these `kinds` of offsets for each partition. Each leader has its own time limit, so an
+/// unresponsive broker affects only its own partitions.
 async fn read<const N: usize, L>(
     reader: ClusterReader<'_>,
     partitions: &[TopicPartition],
@@ -140,8 +143,8 @@ async fn read<const N: usize, L>(
     logs.collect()
 }
 
-/// Refreshes missing leaders. The client may drop the metadata of a topic that it does not mirror
-/// at any time.
+/// Fetches the metadata of partitions whose leader is not cached. The Kafka client may at any time
+/// drop the metadata of a topic that is not being mirrored.
 async fn find_leaders(cluster: &Cluster, partitions: &[TopicPartition]) {
     let known = cluster.leaders();
     let forgotten: BTreeSet<_> = partitions
@@ -202,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_after_a_copy_has_only_offsets_that_the_source_still_has() {
+    fn the_unmirrored_range_has_only_offsets_that_the_source_still_has() {
         let cases = [
             ("a lag", [0, 10, 10], 4, 4..10),
             ("equal ends", [0, 10, 10], 10, 10..10),

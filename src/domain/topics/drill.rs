@@ -8,11 +8,12 @@ use crate::topics::rescue::shortened;
 /// The prefix of all drill topics.
 pub const PREFIX: &str = "truemirror-drill-";
 
-/// The maximum length of a canary topic's name. The name of its state topic is a little longer.
+/// The maximum length of a canary topic's name. It is below Kafka's limit, because the drill stores
+/// its state in a second topic with a slightly longer name.
 const LONGEST: usize = 240;
 
-/// The canary topic for the clusters of a mirror. The mirror and the consumer group of the drill
-/// have the same name.
+/// Returns the name of the canary topic for a drill between the clusters of `mirror`. The drill's
+/// temporary mirror and consumer group have this name too.
 pub fn canary_topic(mirror: &str) -> Arc<str> {
     let room = LONGEST.saturating_sub(PREFIX.len());
     format!("{PREFIX}{}", shortened(mirror, room)).into()

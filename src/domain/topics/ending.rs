@@ -8,18 +8,19 @@ use crate::state_topic::values::TopicValue;
 use crate::topics::desired::{TopicIdentity, compare_topic_ids};
 use crate::types::TopicId;
 
-/// True if a cluster that lists `listed` under a name has lost the `known` topic.
+/// Returns true if the topic with the ID `known` was deleted or recreated. `listed` is the ID that
+/// the cluster's metadata now has under the topic's name.
 pub fn is_gone(known: TopicId, listed: Option<TopicId>) -> bool {
     compare_topic_ids(known, listed, 0) != TopicIdentity::Same
 }
 
-/// True if the state records of a topic must be deleted. `source` and `destination` are the IDs
-/// that the clusters list under the name. The outer `None` of `source` means that the source is
-/// unreachable.
+/// Returns true if the state records of a topic must be deleted. `source` and `destination` are the
+/// IDs that the clusters list under the name. The outer `None` of `source` means that the source is
+/// unreachable. `has_pair` is true if a second mirror is configured in the opposite direction.
 ///
-/// The records are deleted only if their destination topic is gone. So no config override is left
-/// to restore, and no copy loses its history. An unreachable source never counts as having lost the
-/// topic.
+/// State records are deleted only if their destination topic is gone. They hold the original values
+/// of the configs that truemirror overrides on that topic, and say how far it was mirrored, so they
+/// are needed while it exists. An unreachable source never counts as having lost the topic.
 pub fn has_ended(
     record: &TopicValue,
     source: Option<Option<TopicId>>,
@@ -28,13 +29,15 @@ pub fn has_ended(
 ) -> bool {
     let lost_source = source.is_some_and(|listed| is_gone(record.source_topic_id, listed));
     if !has_pair {
-        // Only the record keeps this mirror away from a stopped topic, and from a new topic of the
-        // destination.
+        // The state record stays if mirroring of the topic was stopped, or if the destination has a
+        // new topic with this name. Clients may be writing to such a topic, and without the state
+        // record this mirror would start mirroring into it.
         return lost_source && destination.is_none() && record.is_unfinished();
     }
 
-    // A stop would only restore the topic's configs and ACLs, but the topic is deleted. During a
-    // recreation it is missing on purpose.
+    // All that is left of stopping the mirroring is to restore the topic's configs and ACLs, which
+    // is moot once the destination topic is deleted. The exception is a topic that truemirror is
+    // recreating itself, because that one is missing on purpose.
     let has_nothing_to_stop = destination.is_none()
         && record.is_to_be_given_back()
         && record.recreating.is_none()
@@ -42,22 +45,26 @@ pub fn has_ended(
     has_nothing_to_stop || (lost_source && is_gone(record.destination_topic_id, destination))
 }
 
-/// True if the copy of a topic that is no longer mirrored is gone, so that its state records must
-/// be deleted too, whatever the source has. Without a pair, they are kept while another topic has
+/// For a topic that is no longer mirrored, returns true if the copy that was kept on the
+/// destination is gone. Its state records must then be deleted too, whatever the source has.
+/// Without a mirror in the opposite direction (`has_pair`), they are kept while another topic has
 /// the name, as in [`has_ended`].
 pub fn is_kept_copy_gone(note: &Unmirrored, destination: Option<TopicId>, has_pair: bool) -> bool {
     destination.is_none() || (has_pair && is_gone(note.ids.destination, destination))
 }
 
-/// True if a switch or failover of a pair is waiting for a partition in this recorded `state`,
-/// although its topic is gone from the destination. The state record may not have that topic's ID,
-/// if it was deleted before its config overrides were applied.
+/// Returns true if a switch or failover between two opposite mirrors is waiting for a partition in
+/// this stored `state` to stop mirroring, although its topic is gone from the destination.
+///
+/// Topic IDs are not compared: the state record may lack the ID of the destination topic, if that
+/// topic was deleted before truemirror applied its config overrides.
 pub fn waits_for_deleted_copy(
     record: &TopicValue,
     state: PartitionState,
     destination: Option<TopicId>,
 ) -> bool {
-    // A stop that adds the topic or ends a recreation is about to create it.
+    // The topic may also be missing because it is about to be created: a switch or failover first
+    // mirrors a topic that is new on the source, and first completes a recreation.
     let is_stopped = record.desired == DesiredState::Stopped
         && record.stop_adds.is_none()
         && record.recreating.is_none();
@@ -104,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_that_waits_for_a_deleted_destination_topic_is_detected() {
+    fn detects_a_failover_that_waits_for_a_deleted_destination_topic() {
         use PartitionState::{Failed, Stopping, Unknown};
         let copy = Some(TopicId([1; 16]));
         for (desired, stop_adds, state, destination, wanted) in [

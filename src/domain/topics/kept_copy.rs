@@ -14,27 +14,31 @@ use crate::state_topic::group_records::OffsetsByPartition;
 use crate::state_topic::retention::Retention;
 use crate::state_topic::unmirrored::{Contents, KeepReason, Outlook};
 
-/// A larger copy is replaced only on an operator's command, because its rescue doubles its size on
-/// the brokers' disks.
+/// A copy of more GiB than this is replaced only on an operator's command. Its records are first
+/// saved to another topic (a *rescue*), which doubles its size on the brokers' disks.
 pub const REPLACED_GIB: u64 = 1;
 
-/// The maximum number of consumer offsets remembered for a copy. Any others count as new, so the
-/// copy is kept until Kafka has expired them.
+/// The maximum number of consumer offsets that are remembered from the time of the deletion. Any
+/// others look like new commits, which are a sign of use, so the copy is kept until Kafka has
+/// expired them.
 const REMEMBERED_OFFSETS: usize = 10_000;
 
 /// The facts that apply to all copies of a mirror.
 #[derive(Clone, Copy, Debug)]
 pub struct MirrorWideFacts {
+    /// `mirror.policy.keep_deleted`. Without it, no copy is removed automatically.
     pub keep_deleted: Option<Duration>,
-    /// `mirror.policy.rescue`
+    /// `mirror.policy.rescue`: whether records are saved to another topic before they are removed.
     pub rescues: bool,
+    /// The evidence that the source still has other topics, and so has not been wiped as a whole.
     pub survivor: Survivor,
     /// No switch or failover has moved applications to the destination.
     pub is_standby: bool,
 }
 
 impl MirrorWideFacts {
-    /// The outlook of records that were deleted or saved at this time, if nobody uses them.
+    /// Returns the outlook of records that nobody uses. `since_ms` is when their source topic was
+    /// deleted, or when they were saved to a rescue topic.
     pub fn expiry(self, since_ms: i64) -> Outlook {
         match self.keep_time() {
             Ok(time) => Outlook::Expires(
@@ -61,7 +65,7 @@ impl MirrorWideFacts {
 pub struct Consumers {
     /// A group whose members are assigned the topic.
     pub reader: Option<Arc<str>>,
-    /// By group.
+    /// The committed offsets of each group.
     pub offsets: BTreeMap<Arc<str>, OffsetsByPartition>,
 }
 
@@ -88,17 +92,20 @@ impl Consumers {
 #[derive(Clone, Copy, Debug)]
 pub struct CopyFacts<'f> {
     pub topic: &'f str,
+    /// The facts that this copy shares with the mirror's other copies.
     pub surroundings: MirrorWideFacts,
     pub is_paused: bool,
+    /// What reading the copy has found, including records that were not mirrored into it.
     pub contents: &'f Contents,
     pub consumers: &'f Consumers,
+    /// Checksums of the consumer offsets that the copy had right after the deletion.
     pub first_offset_checksums: &'f BTreeSet<i64>,
     /// The retention that the deleted topic had; `None` if it was not recorded.
     pub retention: Option<&'f Retention>,
 }
 
 impl CopyFacts<'_> {
-    /// The outlook of the copy of a topic that was deleted at this time.
+    /// Returns the outlook of the copy of a source topic that was deleted at `deleted_ms`.
     pub fn expiry(self, deleted_ms: i64) -> Outlook {
         match self.contents.own_records() {
             None => Outlook::Unknown,
@@ -128,6 +135,7 @@ impl CopyFacts<'_> {
             .map_or(Outlook::Replacing, Outlook::Kept)
     }
 
+    /// Fails with the reason if the copy must not be removed without an operator.
     fn check_unattended_removal(self) -> Result<(), KeepReason> {
         self.surroundings.keep_time()?;
         if self.is_paused {
@@ -137,7 +145,8 @@ impl CopyFacts<'_> {
             return Err(KeepReason::Reader(Arc::clone(group)));
         }
 
-        // Kafka expires old offsets, so only additional ones are a sign of use.
+        // Only a committed offset that is new since the deletion is a sign of use. A missing one is
+        // not, because Kafka expires old offsets.
         let mut consumer_offsets = self.consumers.consumer_offsets();
         match consumer_offsets.find(|(_, sum)| !self.first_offset_checksums.contains(sum)) {
             Some((group, _)) => Err(KeepReason::NewCommittedOffset(Arc::clone(group))),
@@ -145,8 +154,11 @@ impl CopyFacts<'_> {
         }
     }
 
+    /// Returns a reason to suspect that the source topic was deleted by mistake: a group has not
+    /// read all of its records, or it was not known to have a retention limit.
     fn sign_of_accident(self) -> Option<KeepReason> {
-        // The reset tool deletes the internal topics on purpose, whatever they hold.
+        // Deleting an empty topic loses nothing. Internal topics of Kafka Streams are deleted on
+        // purpose by `kafka-streams-application-reset.sh`, whatever records they have.
         let is_empty = self
             .contents
             .partitions
@@ -260,7 +272,7 @@ mod tests {
     type Change = fn(&mut Case);
 
     #[test]
-    fn a_copy_is_neither_expired_nor_replaced_if_it_may_still_be_needed() {
+    fn the_copy_of_a_deleted_topic_is_neither_expired_nor_replaced_if_it_may_be_needed() {
         let cases: [(Change, KeepReason); 6] = [
             (
                 |case| case.surroundings.keep_deleted = None,
@@ -295,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_expires_only_if_a_full_read_finds_only_mirrored_records() {
+    fn the_copy_of_a_deleted_topic_expires_only_if_a_full_read_finds_only_mirrored_records() {
         let cases: [(Change, Outlook); 4] = [
             (|_| {}, Outlook::Expires(65_000)),
             (
@@ -311,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_a_large_or_accidentally_deleted_topic_needs_an_operator() {
+    fn replacing_the_copy_of_a_large_or_accidentally_deleted_topic_needs_an_operator() {
         let cases: [(Change, Outlook); 8] = [
             (|_| {}, Outlook::Replacing),
             (Case::add_own_record, Outlook::Replacing),

@@ -11,14 +11,14 @@ use crate::topics::desired::may_be_mirrored;
 pub struct TopicPrefix {
     text: Arc<str>,
     state_topic: Arc<str>,
-    /// A name with one of these parts has already been through this mirror, or originated on the
-    /// destination.
+    /// A source name that contains one of these substrings has already been through this mirror, or
+    /// originated on the destination.
     loop_marks: Arc<[String]>,
 }
 
 impl TopicPrefix {
-    /// `destination` is the name of that cluster. The last character of `text` separates the parts
-    /// of a name.
+    /// `text` is the prefix, such as `east.`, and its last character separates the parts of a topic
+    /// name. `destination` is the name of the destination cluster.
     pub fn new(text: &str, state_topic: &str, destination: Option<&str>) -> Self {
         let Some(separator) = text.chars().last() else {
             return Self::default();
@@ -37,7 +37,8 @@ impl TopicPrefix {
         &self.text
     }
 
-    /// The name of the state topic, which no prefix changes.
+    /// Returns the name of the internal topic in which truemirror stores its state. It never gets a
+    /// prefix.
     pub fn state_topic(&self) -> &str {
         &self.state_topic
     }
@@ -46,7 +47,8 @@ impl TopicPrefix {
         self.text.is_empty()
     }
 
-    /// Topics that are never copied keep their names, so that truemirror recognises them.
+    /// Returns true if `name` gets no prefix. Topics that are never mirrored, such as internal
+    /// ones, keep their names so that truemirror recognises them.
     fn keeps(&self, name: &str) -> bool {
         self.is_empty()
             || name.is_empty()
@@ -72,7 +74,8 @@ impl TopicPrefix {
         }
     }
 
-    /// The name at the source, for a request or a command.
+    /// Returns the name to use for `copy` in a request or a command to the source. A name without
+    /// the prefix is returned unchanged.
     pub fn at_source<'n>(&self, copy: &'n str) -> &'n str {
         self.original(copy).unwrap_or(copy)
     }

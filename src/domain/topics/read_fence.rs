@@ -10,7 +10,8 @@ use crate::access::acls::{AclRule, Operation};
 use crate::access::authorizer::EVERYBODY;
 use crate::access::own_principals::state_topic_users;
 
-/// These versions would sync the fence to the active cluster, and a failover would not remove it.
+/// The truemirror versions that do not know read fences. They would sync the deny ACLs to the
+/// active cluster like any other ACL, and would not remove them in a failover.
 const VERSIONS_WITHOUT_READ_FENCE: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// The denied principals of each topic.
@@ -35,8 +36,9 @@ pub fn read_denials(fences: &ReadFences) -> Vec<AclRule> {
     rules.collect()
 }
 
-/// True for an ACL that looks like part of a write fence or a read fence. Only the state topics
-/// tell it from an administrator's ACL.
+/// Returns true for an ACL that denies Read or Write on one topic, as those that truemirror creates
+/// do. An administrator's ACL can look the same. Only truemirror's state topics, where it records
+/// its own ACLs, tell them apart.
 pub fn may_be_fence(rule: &AclRule) -> bool {
     is_denial(rule) || *rule == read_denial(&rule.resource_name, &rule.principal)
 }
@@ -47,8 +49,10 @@ pub struct Exemptions<'e> {
     pub state_topic: &'e str,
     /// truemirror's principal on the standby, unless only the brokers know it.
     pub own_principal: Option<&'e str>,
-    /// Its principal on the active cluster, which the other site is likely to have on the standby.
+    /// truemirror's principal on the active cluster. The truemirror processes that run alongside
+    /// the active cluster are likely to use the same one when they read from the standby.
     pub other_principal: Option<&'e str>,
+    /// Returns true for the principals that are meant to keep reading from the standby.
     pub is_standby_reader: &'e (dyn Fn(&str) -> bool + Sync),
 }
 
@@ -71,7 +75,8 @@ impl Readers {
             };
         };
 
-        // A truemirror that mirrors from this cluster needs only Read on its state topic.
+        // Another truemirror deployment that mirrors from this cluster must not be denied either.
+        // It needs only Read on the cluster's state topic, so that permission identifies it.
         let mirrors = state_topic_users(acls.on_topic(state_topic), state_topic, Operation::Read);
         let is_truemirror = |principal: &Arc<str>| {
             writers.own.contains(principal)

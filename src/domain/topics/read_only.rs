@@ -27,7 +27,8 @@ pub enum ReadOnlyPolicy {
     Acl,
 }
 
-/// The reason of a stopped partition that is shown as STOPPING ([`TopicValue::shown`]).
+/// The reason that is shown for a partition whose mirroring has ended, but whose topic still has
+/// the deny ACL. Such a partition is shown as STOPPING ([`TopicValue::shown`]).
 pub const LIFTING: &str =
     "all records are copied; waiting for the removal of the ACL that denies Write";
 
@@ -85,19 +86,22 @@ pub enum AclAction {
     Keep,
     /// Remove our ACL while the topic is mirrored.
     Lift,
-    /// Nothing: the ACL is not ours, or `stop` removes it together with the config overrides.
+    /// Do nothing: either the ACL is not ours, or the `stop` command removes it when it restores
+    /// the topic's configs.
     Nothing,
 }
 
-/// The next step for the ACL of a topic. `denies` is true if the mirror denies Write. `is_held` is
-/// true if the topic belongs to the mirror: of two mirrors that want a topic, only one gets it.
+/// Returns the next step for the ACL of a topic. `denies` is true if the mirror is configured to
+/// deny Write. `is_held` is true if the topic belongs to this mirror: if two mirrors select the
+/// same topic, only one gets it.
 pub fn acl_action(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction {
     match (topic.desired, topic.write_denied, denies) {
         (DesiredState::Stopped, _, _) => AclAction::Nothing,
         (_, true, true) => AclAction::Keep,
-        // The ACL is the write fence of a switch.
+        // A planned switch has set this ACL to keep producers off the old cluster, and this mirror
+        // has inherited it. It stays, whatever `mirror.read_only` says.
         (_, true, false) if topic.write_fences.taken.is_some() => AclAction::Nothing,
-        // The record says that the ACL is ours, and the configuration does not ask for it.
+        // The state record says that the ACL is ours, and the configuration no longer asks for it.
         (_, true, false) => AclAction::Lift,
         (DesiredState::Mirroring, false, true) if is_held && topic.is_held() => AclAction::Deny,
         (DesiredState::Paused, false, true) if topic.may_be_denied() => AclAction::Deny,
@@ -108,15 +112,15 @@ pub fn acl_action(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction 
 /// The ACL changes for the topics of a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOnlyChanges {
-    /// Topics that get the ACL. Record them first.
+    /// Topics that get the ACL. The caller first sets the flag in their state records.
     pub deny: Vec<Arc<str>>,
-    /// Topics that lose the ACL. Clear their records afterwards.
+    /// Topics that lose the ACL. The caller clears the flag in their state records afterwards.
     pub lift: Vec<Arc<str>>,
 }
 
 impl ReadOnlyChanges {
-    /// The changes for these steps, if the destination has these `existing` ACLs. ACLs of other
-    /// programs stay theirs.
+    /// Returns the changes for these steps, if the destination has these `existing` ACLs. An
+    /// identical ACL that someone else has created is not recorded as ours.
     pub fn between<'t>(
         steps: impl Iterator<Item = (&'t Arc<str>, AclAction)>,
         existing: &BTreeSet<AclRule>,
@@ -235,7 +239,8 @@ mod tests {
                 "{desired:?} {ours}"
             );
         }
-        // Two mirrors may want the topic, or its overrides have not been applied yet.
+        // No ACL is created for a topic that may belong to another mirror, or whose config
+        // overrides have not been applied yet.
         assert_eq!(
             acl_action(true, &topic(Mirroring, false), false),
             AclAction::Nothing
@@ -263,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_read_only_acl_is_not_adopted_and_a_deleted_one_is_recreated() {
+    fn a_foreign_read_only_acl_is_left_alone_and_our_deleted_one_is_recreated() {
         let [new, anothers, ours, gone, unwanted, other] =
             ["n", "a", "o", "g", "u", "x"].map(Arc::from);
         let steps = [
@@ -293,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_fence_from_a_switch_is_kept_when_read_only_is_detect() {
+    fn the_deny_write_acl_of_a_switch_is_kept_even_if_read_only_is_set_to_detect() {
         let mut topic = TopicValue {
             desired: DesiredState::Mirroring,
             write_denied: true,

@@ -6,7 +6,9 @@ use std::ops::RangeInclusive;
 /// The replication factor of a request that leaves the choice to the brokers.
 pub const BROKER_DEFAULT: i16 = -1;
 
-/// The replication requirements of a mirrored topic, a rescue topic or the replay journal.
+/// The replication requirements of a topic that truemirror creates: a mirrored topic, a topic that
+/// saves diverged records, or the journal that tracks which of those were sent to the active
+/// cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
     /// `mirror.topics.replication_factor`, or [`BROKER_DEFAULT`].
@@ -22,7 +24,8 @@ impl Replication {
         self.configured > 0
     }
 
-    /// The factor on a cluster with enough brokers, unless its default is higher.
+    /// Returns the replication factor that the topic should get on a cluster with enough brokers.
+    /// If none is configured, a higher broker default is used instead.
     pub fn wanted(self) -> i16 {
         let asked = if self.is_configured() {
             self.configured
@@ -32,7 +35,8 @@ impl Replication {
         asked.max(self.replaced)
     }
 
-    /// The fewest replicas that the topic may get, whatever the cluster's policy allows.
+    /// Returns the fewest replicas that the topic may get, even if the cluster's topic creation
+    /// policy allows only fewer.
     pub fn required(self) -> i16 {
         let required = if self.is_configured() {
             self.configured
@@ -47,11 +51,12 @@ impl Replication {
         !self.is_configured() && default.unwrap_or(1) >= self.wanted()
     }
 
-    /// The factors that the topic may get; the highest one that the cluster accepts is right. A
-    /// cluster can have more brokers than it lists, because it lists only running brokers.
+    /// Returns the replication factors that the topic may get. The caller uses the highest one that
+    /// the cluster accepts. That can be more than `running_brokers`, because a cluster's metadata
+    /// omits the brokers that are down.
     ///
-    /// A replaced topic loses no replica unless the configuration asks for fewer. Its repair waits
-    /// for the missing brokers instead.
+    /// If truemirror deletes and recreates a topic, the topic loses no replica unless the
+    /// configuration asks for fewer. The recreation waits for the missing brokers instead.
     pub fn acceptable(self, running_brokers: usize) -> RangeInclusive<i16> {
         let running_brokers = i16::try_from(running_brokers).unwrap_or(i16::MAX);
         let lowest = self.wanted().min(running_brokers).max(self.required());

@@ -9,11 +9,11 @@ use crate::types::LONGEST_NAME;
 /// Text between the name of a topic and the time in the name of its rescue topic.
 const DIVERGED: &str = ".diverged.";
 
-/// Header with the old partition, as decimal digits.
+/// The header of a rescued record that has its original partition, as decimal digits.
 pub const PARTITION_HEADER: &str = "truemirror.partition";
-/// Header with the old offset, as decimal digits.
+/// The header with the record's original offset, as decimal digits.
 pub const OFFSET_HEADER: &str = "truemirror.offset";
-/// Header with the old timestamp in milliseconds since 1970, as decimal digits.
+/// The header with the record's original timestamp in milliseconds since 1970, as decimal digits.
 pub const TIMESTAMP_HEADER: &str = "truemirror.timestamp";
 
 /// The topic in which replays record their progress, at the cluster that gets the records.
@@ -30,8 +30,9 @@ pub fn rescue_topic(topic: &str, at_ms: i64) -> Arc<str> {
     format!("{}{ending}", shortened(topic, room)).into()
 }
 
-/// The name of a new rescue topic. A replay orders rescue topics by their names, so it sorts after
-/// those among `existing`, even if the clock of another host was ahead.
+/// Returns the name of a new rescue topic. A replay orders rescue topics by their names. So the new
+/// name sorts after those of the same topic in `existing`, even if they were named by a host whose
+/// clock was ahead.
 pub fn next_rescue_topic<'n>(
     topic: &str,
     now_ms: i64,

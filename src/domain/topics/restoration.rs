@@ -13,14 +13,15 @@ use crate::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
 /// Versions up to 0.5.0 assumed seven days if the brokers did not report their default retention.
 const ASSUMED_RETENTION_MS: i64 = 604_800_000;
 
-/// By config: why the destination does not have its value.
+/// For each config key, why the destination does not get the intended value.
 pub type Rejections = BTreeMap<Arc<str>, Arc<str>>;
 
 /// The configs of a mirrored topic, as the state topic records them.
 #[derive(Clone, Debug)]
 pub struct RecordedConfigs {
+    /// The values that the overridden configs get back.
     pub restored: Vec<ConfigChange>,
-    /// Versions up to 0.5.0 do not record it.
+    /// The retention of the source topic. truemirror versions up to 0.5.0 do not record it.
     pub source_retention: Option<Retention>,
 }
 
@@ -30,7 +31,8 @@ pub struct DestinationConfigs {
     pub effective: Values,
     /// The broker defaults, as far as they are known.
     pub defaults: Values,
-    /// False if the default retention is set in hours or minutes.
+    /// True if the brokers report a default for `retention.ms`. They do not if their default
+    /// retention is set in hours or minutes.
     pub has_retention_synonym: bool,
 }
 
@@ -63,13 +65,15 @@ impl Restoration {
         let shorter = Retention::of(&plan.outcome(&Rejections::new())).shorter_than(&plan.source);
         for key in Retention::keys().filter(|key| !is_excluded(key)) {
             let needs_source_value = match plan.changes.get(key) {
-                // An older version may have updated the values to restore, but not the source's
-                // retention.
+                // A recorded value to restore takes precedence over the recorded retention of the
+                // source. An older truemirror version may have updated the former without the
+                // latter.
                 Some(Some(value)) => {
                     plan.source.0.insert(key.into(), Arc::clone(value));
                     false
                 }
-                // The default can have changed since it was compared.
+                // The config was to go back to the broker default, because that matched the source
+                // when it was recorded. The default can have changed since, so compare again.
                 Some(None) => plan.destination.defaults.get(key) != plan.source.0.get(key),
                 None => shorter.contains(&key),
             };
@@ -80,8 +84,10 @@ impl Restoration {
         plan
     }
 
-    /// Up to 0.5.0, a `retention.ms` without a value meant that the source's was equal either to
-    /// the destination's default or to the assumed one. The longer of the two loses no record.
+    /// Infers the source's retention from a state record of truemirror 0.5.0 or older, which lacks
+    /// it. There, resetting `retention.ms` to the default meant that the source's value was equal
+    /// either to the destination's default or to the assumed seven days. The longer of the two is
+    /// taken, because it loses no record.
     fn retention_by_older_record(&self) -> Retention {
         let mut values = self.outcome(&Rejections::new());
 
@@ -136,8 +142,9 @@ impl Restoration {
         values
     }
 
-    /// The limits that must stay unlimited after these rejections. A compacted topic is mirrored
-    /// with `compact,delete`, and under that policy they would delete its oldest keys.
+    /// Returns the retention limits that must stay unlimited because the destination has rejected
+    /// the original `cleanup.policy`. A compacted topic is mirrored with `compact,delete`, and
+    /// under that policy the limits would delete its oldest keys.
     pub fn withheld_limits(&self, rejections: &Rejections) -> Rejections {
         let policies = self.intended(POLICY).zip(self.current().get(POLICY));
         let has_policy = policies.is_some_and(|(intended, current)| is_same(&intended, current));
@@ -211,7 +218,7 @@ impl Restoration {
     }
 }
 
-/// The order of the items in a list does not matter.
+/// Compares two config values. The order of the items in a list does not matter.
 fn is_same(one: &str, other: &str) -> bool {
     items(one) == items(other)
 }
@@ -232,7 +239,7 @@ mod tests {
         pairs.map(|(key, value)| (key.into(), value.into())).into()
     }
 
-    /// The record says that all configs go back to the defaults.
+    /// Plans with a state record that resets all configs to the broker defaults.
     fn plan(
         source: Option<Values>,
         destination: DestinationConfigs,
@@ -258,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_source_retention_is_set_unless_the_default_is_known_to_match() {
+    fn the_source_retention_is_set_unless_the_broker_default_is_known_to_match() {
         let unknown = DestinationConfigs {
             defaults: Values::new(),
             ..mirrored("delete", WEEK)
@@ -334,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_retention_is_reported_whatever_its_cause() {
+    fn a_retention_shorter_than_on_the_source_is_reported_whatever_its_cause() {
         for (excluded, is_applied) in [(RETENTION_MS, true), ("", false)] {
             let plan = plan(
                 Some(values("delete", WEEK)),

@@ -1,5 +1,6 @@
 //! Decides whether a mirror selects a source topic for mirroring. Every command and job asks
-//! [`select`]. Whether a selected topic may be mirrored right now is up to `standing`.
+//! [`select`]. The `standing` module decides separately whether a selected topic may be mirrored
+//! right now.
 
 use crate::topics::desired::may_be_mirrored;
 use crate::topics::drill::is_own_canary;
@@ -8,28 +9,29 @@ use crate::topics::drill::is_own_canary;
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'c> {
     pub mirror: &'c str,
-    /// With the prefix of the mirror.
+    /// The topic's name on the destination, which includes `mirror.topics.prefix` if that is set.
     pub name: &'c str,
     /// The source's metadata calls the topic internal.
     pub is_internal: bool,
     /// `mirror.topics` includes the name and does not exclude it, and the name does not indicate a
     /// cycle of mirrors.
     pub is_configured: bool,
-    /// `truemirror finish` has ended its mirroring.
+    /// An operator has ended the topic's mirroring with the `truemirror finish` command.
     pub is_finished: bool,
     pub origin: TopicOrigin,
 }
 
-/// Where the records of a source topic come from. It matters only for a mirror with a prefix.
-/// Without one, a copy has the name of its original, and a mirror in the other direction is either
-/// a failback or a loop.
+/// Where the records of a source topic come from. This matters only for a mirror that adds a prefix
+/// to topic names: if two such mirrors run in opposite directions, neither may mirror the other's
+/// copies back. Without a prefix, a copy has the name of its original, so a mirror in the other
+/// direction is either a failback or a loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicOrigin {
     /// Clients of the source, or a third cluster.
     Elsewhere,
     /// A mirror in the other direction has copied the topic from the destination.
     Destination,
-    /// The source's state topic has the answer, but has not been read.
+    /// The origin is stored in truemirror's state topic on the source, which has not been read yet.
     Unknown,
 }
 
@@ -37,19 +39,24 @@ pub enum TopicOrigin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicSelection {
     Selected,
-    /// Selected, unless the source's state topic turns out to have it as a copy.
+    /// Selected, unless the source's state topic turns out to show that the topic was mirrored from
+    /// the destination.
     OriginUnknown,
-    /// An internal topic, a rescue topic or the topic of a drill.
+    /// An internal topic, a topic in which truemirror has saved diverged records, or the temporary
+    /// topic of `truemirror drill`.
     NeverMirrored,
+    /// `mirror.topics` does not select the topic.
     NotConfigured,
+    /// The `truemirror finish` command has ended its mirroring.
     Finished,
-    /// The destination has the original.
+    /// The source topic is itself a copy, and the destination has its original.
     CopyOfDestination,
 }
 
 impl TopicSelection {
-    /// A topic of unknown origin counts: an unnecessary copy loses nothing, but a loss estimate
-    /// that omits an original would hide a loss.
+    /// Returns true if the topic is mirrored. A topic of unknown origin counts as selected.
+    /// Mirroring it needlessly loses nothing, whereas leaving out an original topic would hide its
+    /// records from the estimate of what a failover would lose.
     pub fn is_selected(self) -> bool {
         matches!(self, Self::Selected | Self::OriginUnknown)
     }

@@ -10,13 +10,16 @@ pub const RETENTION_BYTES: &str = "retention.bytes";
 /// The size of a control record with its batch, which is the largest filler.
 const FILLER_BYTES: i64 = 78;
 
-/// Brokers delete whole segments, so a hundredth of the limit makes no difference.
+/// A difference of up to 1/100 of the limit is ignored, because brokers delete whole segments
+/// anyway.
 const NEGLIGIBLE_PART: i64 = 100;
 
 /// The facts about one partition of a copy. `None` stands for a size that was not measured.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PartitionSizes {
+    /// The size on the destination, in bytes.
     pub copy: Option<i64>,
+    /// The size on the source, in bytes.
     pub original: Option<i64>,
     /// How much larger the copy was than its original when both were last measured.
     pub last_excess: Option<i64>,
@@ -31,7 +34,9 @@ impl PartitionSizes {
         let most_excess = self.offsets.saturating_mul(FILLER_BYTES);
         let excess = match (self.copy, self.original) {
             (Some(copy), Some(original)) => copy.saturating_sub(original),
-            // Fillers can have arrived since the last measurement, so all present records must fit.
+            // The original cannot be measured, so use the excess of the last measurement. More
+            // fillers can have been written since then, so the limit must also be high enough for
+            // everything that the copy has now.
             (Some(copy), None) => {
                 let earlier = self.last_excess.unwrap_or(copy);
                 earlier.min(copy).max(copy.saturating_sub(limit))
@@ -59,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retention_bytes_is_raised_by_the_space_that_fillers_take() {
+    fn retention_bytes_is_raised_by_the_space_of_records_that_fill_offset_holes() {
         const LIMIT: i64 = 2_000_000;
         let cases = [
             (

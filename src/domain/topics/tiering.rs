@@ -9,7 +9,8 @@ use super::desired::{SourceConfigs, Values};
 
 pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 
-/// The patterns of `config_exclude` that leave tiering to the destination.
+/// The patterns that an operator puts into `mirror.topics.config_exclude` so that no tiering config
+/// is synced.
 pub const TIERING_PATTERNS: [&str; 2] = ["remote.*", "local.retention.*"];
 
 const KEYS_THAT_END_TIERING: [&str; 2] =
@@ -24,7 +25,7 @@ pub enum Tiering {
     Uploading,
     /// Uploads are switched off, and earlier ones are kept.
     ReadOnly,
-    /// A vendor's own tiered storage, of which Kafka's requests say nothing.
+    /// A vendor's own tiered storage, about which Kafka's standard requests report nothing.
     Proprietary,
 }
 
@@ -62,8 +63,9 @@ pub fn is_tiered(effective: &Values) -> bool {
     )
 }
 
-/// The configs to set on a copy with these effective values. A default of the source's brokers counts
-/// too, if the copy is known to have another value.
+/// Returns the tiering configs to set on the destination topic, whose effective values are `copy`.
+/// A value that the source topic only inherits from its brokers is set too, but only if the
+/// destination topic is known to have another value.
 pub fn missing_tiering(
     source: &SourceConfigs,
     copy: &Values,
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn tiering_is_turned_on_and_never_off() {
+    fn tiered_storage_is_turned_on_at_the_destination_but_never_off() {
         for (source, copy, excluded, expected) in [
             (
                 "tiered=true local=5 segment.ms=1",

@@ -9,14 +9,18 @@ use crate::types::TopicId;
 /// The evidence that a source has not been wiped: it still has a topic that was recorded earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Survivor {
+    /// No recorded topic is left on the source.
     None,
-    /// The source has no topic ids, so a recreated topic would look the same.
+    /// A recorded topic name still exists. This is weaker evidence: the source has no topic ids, so
+    /// a recreated topic would look the same.
     ByName,
+    /// A recorded topic still exists with the same topic id.
     ById,
 }
 
 impl Survivor {
-    /// The best evidence among topics with these recorded and listed ids.
+    /// Returns the best evidence among these topics. Each item is a topic's recorded id, and the id
+    /// that the source's metadata now has under its name.
     pub fn among(topics: impl IntoIterator<Item = (TopicId, Option<TopicId>)>) -> Self {
         let survivors = topics.into_iter().map(|(recorded, listed)| match listed {
             Some(listed) if listed.is_zero() => Self::ByName,
@@ -27,35 +31,40 @@ impl Survivor {
     }
 }
 
-/// The topic that the source has under the name of a copy.
+/// What the source has under the name of a topic that was mirrored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Original {
     /// The source is unreachable, or hides the topic.
     Unknown,
     /// The source has returned UNKNOWN_TOPIC_OR_PARTITION.
     Absent,
+    /// The source has a topic with this id.
     Listed(TopicId),
 }
 
-/// The facts about a topic whose standby is the destination.
+/// The facts about a topic whose clients use the source, so that the destination is its standby.
 #[derive(Clone, Copy, Debug)]
 pub struct StandbyTopic {
+    /// The mirror's configuration no longer selects the topic.
     pub is_deselected: bool,
     /// The topic from which the records on the destination were copied; `None` if the destination
     /// has no such copy.
     pub copied_from: Option<TopicId>,
     pub original: Original,
     pub survivor: Survivor,
+    /// The cause that was stored for this topic earlier, if any.
     pub noted: Option<UnmirroredCause>,
 }
 
 impl StandbyTopic {
-    /// Why the topic is no longer mirrored. `None` also for a topic that the source may have lost
-    /// in a disaster: its partitions become FAILED, which pages the operator.
+    /// Returns why the topic is no longer mirrored, or `None` if it still is. A topic that the
+    /// source may have lost in a disaster also gives `None`. It stays mirrored, so its partitions
+    /// become FAILED, which pages the operator.
     pub fn cause(self) -> Option<UnmirroredCause> {
         use UnmirroredCause::{Deleted, Deselected, Recreated};
 
-        // This comes first, so that excluding a deleted topic keeps its copy from expiring.
+        // Only the copy of a topic that counts as deleted expires. This check comes first, so that
+        // an operator can keep that copy by excluding the topic from the mirror.
         if self.is_deselected {
             return Some(Deselected);
         }
@@ -65,14 +74,17 @@ impl StandbyTopic {
         match self.original {
             Original::Absent if self.survivor > Survivor::None => Some(Deleted),
             Original::Absent | Original::Unknown => noted,
-            // Without ids, a name that returns after a deletion is that of a new topic.
+            // Without topic ids, a topic that is back after its deletion was recorded must be a new
+            // one.
             Original::Listed(_) if copied_from.is_zero() => noted.map(|_| Recreated),
             Original::Listed(id) => is_gone(copied_from, Some(id)).then_some(Recreated),
         }
     }
 }
 
-/// True if the source has another topic under the name of a finished one.
+/// Returns true if the source has a new topic under the name of one whose mirroring was ended with
+/// `truemirror finish`. `finished` is the id of the old topic, and `listed` is the id in the
+/// source's current metadata.
 pub fn is_new_topic(finished: TopicId, listed: Option<TopicId>) -> bool {
     listed.is_some_and(|id| !id.is_zero() && id != finished)
 }
@@ -132,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reappearing_topic_resumes_only_if_it_has_its_old_id() {
+    fn mirroring_of_a_reappearing_source_topic_resumes_only_if_it_has_its_old_id() {
         let returning = |old, new| cause(old, Original::Listed(new), Survivor::ById, Some(Deleted));
         assert_eq!(returning(OLD, OLD), None);
         assert_eq!(returning(OLD, NEW), Some(Recreated));
@@ -144,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recreated_topic_does_not_prove_that_the_source_is_intact() {
+    fn a_recreated_topic_does_not_prove_that_the_source_was_not_wiped() {
         assert_eq!(
             Survivor::among([(OLD, Some(NEW)), (OLD, None)]),
             Survivor::None

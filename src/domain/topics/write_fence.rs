@@ -3,9 +3,10 @@
 //! reverse mirror takes it over. That mirror must write to the topic itself, so it denies each
 //! producer by name instead.
 //!
-//! Each fence has a random ID. The mirror that takes a fence over records this ID, and the mirror
-//! that set the fence then drops its record. So exactly one mirror removes the ACL, and no mirror
-//! mistakes the fence of a later switch for an earlier one.
+//! Each fence has a random ID, which is stored in the topic's *state record* in truemirror's state
+//! topic. The mirror that takes a fence over stores this ID too, and the mirror that set the fence
+//! then drops it. So exactly one mirror removes the ACL, and no mirror mistakes the fence of a
+//! later switch for an earlier one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,14 +31,16 @@ pub fn is_denial(rule: &AclRule) -> bool {
     *rule == denial(&rule.resource_name, &rule.principal)
 }
 
-/// True while the mirror has recorded a fence at its destination as its own, and has not removed
-/// the ACL for all users yet.
+/// Returns true while the mirror is halfway through taking over a fence on its destination: its
+/// state record lists the fence as its own, but it has not removed the ACL for all users yet.
 pub fn is_taking_over(topic: &TopicValue) -> bool {
     let mut denied = topic.write_fences.denied.iter();
     denied.any(|principal| &**principal == EVERYBODY)
 }
 
-/// True if the mirror may take a fence over. The stop of such a topic has not removed its ACLs yet.
+/// Returns true if the mirror may take a fence over, which requires that mirroring of the topic has
+/// not been stopped. Stopping removes the mirror's ACLs from the topic, so that must still lie
+/// ahead.
 pub fn may_take_over(topic: &TopicValue) -> bool {
     topic.desired_of(PartitionState::Unknown) != DesiredState::Stopped
 }
@@ -45,11 +48,13 @@ pub fn may_take_over(topic: &TopicValue) -> bool {
 /// The state of a recorded fence at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceState {
-    /// A mirror into the source has taken the fence over. Only its record is left to remove.
+    /// The reverse mirror has taken the fence over, and will remove the ACL. This mirror only has
+    /// to drop the fence from its state record.
     Taken,
     /// The fence belongs to a running switch.
     Switching,
-    /// The topic is stopped. The fence stays.
+    /// Mirroring of the topic is stopped, and its clients belong on the destination. The fence
+    /// stays.
     Standing,
     /// The topic is mirrored again, or its switch was aborted. Its clients should use the source,
     /// so the fence must be removed.
@@ -74,7 +79,8 @@ pub struct Writers {
     pub own: Vec<Arc<str>>,
     /// The other named principals. Leaves out a principal that an administrator has denied already.
     pub named: Vec<Arc<str>>,
-    /// An ACL allows all users to write. No DENY keeps them out and lets truemirror in.
+    /// An ACL allows all users to write. The writers then have no known names, so no deny ACL can
+    /// keep them out and still let truemirror in.
     pub has_wildcard: bool,
 }
 
@@ -105,7 +111,8 @@ impl ClusterAcls {
         self.on_topic(topic).contains(&&rule(topic))
     }
 
-    /// The sentence about the principals other than `own` that an ACL allows to write to `topics`.
+    /// Returns a sentence for the operator that names the principals, other than `own`, that an ACL
+    /// allows to write to `topics`. `None` if there are none.
     pub fn writers_in_words(&self, topics: &[Arc<str>], own: Option<&str>) -> Option<String> {
         let writers = topics
             .iter()
@@ -121,10 +128,13 @@ impl ClusterAcls {
         })
     }
 
-    /// The writers of a topic. Processes can have different principals, and brokers can map names.
-    /// So besides `configured`, a principal counts as truemirror's if it may write to the state
-    /// topic and write control records, and an ACL grants it one of these permissions by name.
-    /// `None` if truemirror may be among the writers, but cannot be distinguished from them.
+    /// Returns the principals that may write to a topic, split into truemirror's and the others.
+    ///
+    /// `configured` is the principal of this process. Other truemirror processes can have different
+    /// principals, and brokers can map names. So a principal also counts as truemirror's if it may
+    /// both write to the state topic and write control records, and an ACL grants it one of these
+    /// permissions by name. Returns `None` if truemirror may be among the writers, but cannot be
+    /// distinguished from them.
     pub fn writers(
         &self,
         topic: &Arc<str>,
@@ -150,7 +160,8 @@ impl ClusterAcls {
                     .all(|right| right.is_everybody || has_by_name(right))
         };
         let (mut own, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(is_own);
-        // An ACL that exists already is not recorded as ours, so a stop does not remove it.
+        // Leave out the principals that are already denied. Their ACLs are then not recorded as
+        // ours, and truemirror does not remove them when it stops mirroring the topic.
         others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
 
         let is_recognised = is_named || !own.is_empty();
@@ -170,6 +181,7 @@ impl ClusterAcls {
 /// Why deny ACLs for the named producers may not keep a standby read-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceWeakness {
+    /// The cluster's ACLs could not be read.
     UnknownAcls,
     /// An ACL allows all users to write.
     WildcardWriter,
@@ -178,8 +190,9 @@ pub enum FenceWeakness {
 }
 
 impl FenceWeakness {
-    /// Strimzi is recognised by the name of its bootstrap service. If another tool removes the
-    /// fence, `status` reports that when it happens.
+    /// Returns the first weakness that applies to `topics` on the cluster with the bootstrap
+    /// address `server`. Strimzi is recognised by the name of its bootstrap service. If another
+    /// tool removes the fence, `truemirror status` reports that when it happens.
     pub fn find(acls: Option<&ClusterAcls>, topics: &[Arc<str>], server: &str) -> Option<Self> {
         let Some(acls) = acls else {
             return Some(Self::UnknownAcls);
@@ -214,8 +227,8 @@ impl Holders {
     }
 }
 
-/// The principals that these ACLs allow one of the operations. Denials do not count: the fence
-/// itself is one, and a denial for one host leaves the others open.
+/// Returns the principals that these ACLs allow one of the operations. Deny ACLs are ignored: the
+/// fence itself is one, and a denial for one host still lets the principal in from other hosts.
 pub(super) fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
     let fitting = rules
         .iter()
@@ -223,7 +236,8 @@ pub(super) fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<
     fitting.map(|rule| Arc::clone(&rule.principal)).collect()
 }
 
-/// The advice at the end of a message that says that a fence is gone, or can go.
+/// The advice that ends each message about a fence that has been removed or may be removed by
+/// another tool.
 pub const KEEP_FENCE: &str = "If a tool manages the ACLs of that cluster, have it ignore User:* \
                               (Strimzi: STRIMZI_IGNORED_USERS_PATTERN), make truemirror a \
                               superuser there (Strimzi: superUsers), and set mirror.read_only to \
@@ -318,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_is_kept_only_during_a_switch_or_on_a_stopped_topic() {
+    fn a_write_fence_is_kept_only_during_a_switch_or_after_mirroring_has_stopped() {
         use DesiredState::{Mirroring, Paused, Stopped};
         for (desired, is_switching, is_taken, wanted) in [
             (Mirroring, true, false, FenceState::Switching),
@@ -327,7 +341,8 @@ mod tests {
             (Stopped, false, false, FenceState::Standing),
             (Stopped, true, false, FenceState::Standing),
             (Stopped, false, true, FenceState::Taken),
-            // The mirror was down during the whole failback.
+            // This mirror was down during the whole failback, so it still has the fence in its
+            // state record although the topic is mirrored again.
             (Mirroring, false, true, FenceState::Taken),
         ] {
             assert_eq!(FenceState::of(desired, is_switching, is_taken), wanted);
@@ -335,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_is_weak_only_with_a_wildcard_writer_strimzi_or_unknown_acls() {
+    fn a_write_fence_may_not_last_with_a_wildcard_writer_strimzi_or_unknown_acls() {
         use FenceWeakness::{Strimzi, UnknownAcls, WildcardWriter};
 
         let topics = [Arc::from("orders")];

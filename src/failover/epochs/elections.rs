@@ -38,7 +38,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// A partition that takes part in elections.
 #[derive(Debug)]
 pub(super) struct Participant {
-    /// Its leader and replica order before the first election. The state topic has them too.
+    /// Its leader and replica order before the first election. They are also stored in truemirror's
+    /// state topic, so that another process can restore them.
     pub(super) origin: Origin,
     pub(super) epochs: PartitionEpochs,
 }
@@ -96,7 +97,8 @@ impl Elections<'_> {
     }
 
     async fn next_batch(&self, goal: Goal) -> Result<ElectionBatch, Unavailable> {
-        // The records are reread for each batch, because `start` cancels the raise for its topic.
+        // Reread the topics' stored state for each batch, because the `start` command resumes
+        // mirroring of a topic, and so cancels the raising of its epochs.
         let MirrorContext { states, mirror, .. } = self.context;
         let (_, records) = states.records_here(mirror).await?;
 
@@ -211,7 +213,8 @@ impl Elections<'_> {
             }
         }
 
-        // Only the mirror's coordinator may change replicas. This call fails in any other process.
+        // Only the truemirror process that coordinates the mirror may change replicas. This call
+        // fails in any other process.
         let MirrorContext { states, mirror, .. } = self.context;
         states.records_here(mirror).await?;
 
@@ -225,9 +228,10 @@ impl Elections<'_> {
                 .collect()
         });
 
-        // If the outcome is known, only a partition whose order was seen to change needs another
-        // attempt. A destination that rejects the original order has usually rejected the first
-        // change too.
+        // After a timeout or a retriable error, any partition may have the wrong order. After a
+        // definite response, only a partition whose metadata showed a changed order needs another
+        // attempt. The reason is that a destination which rejects the original order has usually
+        // rejected the first reordering too, so there is nothing to restore.
         let shows_other_order = |participant: &Participant| {
             participant.epochs.copy.replicas != participant.origin.replicas
         };
@@ -241,8 +245,8 @@ impl Elections<'_> {
         Ok(failures)
     }
 
-    /// Waits until the leaders have begun their epochs. Until then a leader could append a client's
-    /// record under an earlier epoch.
+    /// Waits until each partition's leader knows its new epoch. Until then it could append a
+    /// client's record under an earlier epoch.
     pub(super) async fn await_leaders(&self) {
         let mut pending = Vec::new();
         for (partition, participant) in &self.participants {
@@ -268,8 +272,10 @@ impl Elections<'_> {
     }
 }
 
-/// The ElectLeaders requests of a batch. Each entry raises the epoch of its partition by one. All
-/// entries of a partition go into one request, because a later one would find its leader elected.
+/// Builds the ElectLeaders requests of a batch. A partition can be listed several times: a KRaft
+/// controller checks all entries against the state before the request, so each entry raises the
+/// epoch by one. All entries of a partition must go into the same request. A later request would
+/// find the preferred leader already elected, and do nothing.
 fn election_requests(batch: &ElectionBatch) -> Vec<Vec<TopicPartition>> {
     let mut requests: Vec<Vec<TopicPartition>> = Vec::new();
     for (partition, election) in batch {
@@ -293,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_entries_of_a_partition_share_one_request_within_the_size_limit() {
+    fn all_elections_of_a_partition_share_one_request_within_the_size_limit() {
         let cases: [(&[i32], &[usize]); 4] = [
             (&[], &[]),
             (&[1, 3], &[4]),

@@ -17,7 +17,8 @@ use super::survey::{Survey, TIMEOUT, survey};
 /// Reported if the number of offsets that would be reread is unknown.
 const UNKNOWN_OFFSETS: i64 = -1;
 
-/// The forecast for the topics that still belong to the mirror.
+/// Returns the forecast for the topics that are still mirrored, or are not yet fully writable on
+/// the destination.
 pub async fn forecast(context: &MirrorContext) -> EpochForecast {
     let mut forecast = EpochForecast {
         mirror_name: Arc::clone(&context.mirror),
@@ -74,7 +75,9 @@ async fn repeated_offsets(
         epoch_ends(&context.source, &source_queries, TIMEOUT),
     );
 
-    // A consumer whose epoch is below that of the copy asks the destination where its epoch ends.
+    // A consumer whose last leader epoch is below the destination's current one asks the
+    // destination where that epoch ends, and rewinds to there. The same query shows how far it
+    // would rewind.
     let mut repeats = BTreeMap::new();
     let mut consumer_queries = Vec::new();
     for (partition, epochs) in survey {
@@ -104,7 +107,7 @@ async fn repeated_offsets(
     repeats
 }
 
-/// Asks the source where the epoch before its current one ends.
+/// Builds the queries that ask each source leader where the epoch before its current one ends.
 fn previous_epoch_queries(survey: &Survey) -> Vec<EpochQuery> {
     let mut queries = Vec::new();
     for (partition, epochs) in survey {

@@ -1,10 +1,10 @@
 //! Implements `stop --raise-epochs`. A running consumer remembers the source's leader epochs, and
 //! may skip or reprocess records on a destination whose epochs are lower. So one job records the
-//! source's epochs during mirroring, and another raises the destination's epochs above them,
-//! through leader elections, when a topic stops.
+//! source's epochs during mirroring. Another raises the destination's epochs above them, through
+//! leader elections, when mirroring of a topic is stopped to make it writable.
 //!
-//! `domain::failover::epochs` chooses the elections. `sync::topics` records when a topic has
-//! received its last records and is due for the raise.
+//! `domain::failover::epochs` chooses the elections. `sync::topics` notes in truemirror's state
+//! topic when a topic has received its last mirrored records, so that its epochs can be raised.
 
 mod elections;
 mod forecast;
@@ -23,8 +23,8 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 pub use self::forecast::forecast;
 pub(crate) use self::survey::missing_election_permission;
 
-/// The pause after a change in the state topic, so that topics that stop together share their
-/// requests.
+/// The pause at the start of each round, after a change in the state topic. It lets topics that are
+/// stopped together share their election requests.
 const GATHERING_PAUSE: Duration = Duration::from_millis(50);
 
 /// The pause before a retry, if the state topic was unavailable.
@@ -33,7 +33,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two attempts to restore a replica order.
 const RESTORE_PAUSE: Duration = Duration::from_secs(30);
 
-/// Runs until the mirror stops. Works while this process coordinates the mirror.
+/// Runs both jobs until the mirror shuts down. They are idle unless this truemirror process is the
+/// one that coordinates the mirror.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext) {
     let raising = repeat(
@@ -53,7 +54,8 @@ enum EpochWork {
     RestoreOrder,
 }
 
-/// Raises the epochs of stopped topics, and restores their replica orders.
+/// Raises the epochs of topics whose mirroring is being stopped. The elections reorder replicas, so
+/// it also restores the original replica orders.
 struct RaiseJob<'c> {
     context: &'c MirrorContext,
     /// The earliest time for the next attempt to restore replica orders.

@@ -1,7 +1,8 @@
-//! One attempt to raise the leader epochs of stopped topics above those of the source, for
-//! `stop --raise-epochs`. It records each partition's *origin* (its leader and replica order), runs
-//! the elections, restores the origins, and lets the stop continue. An error on the destination
-//! only causes a warning, because it must not keep clients from using the topic.
+//! One attempt to raise the leader epochs of destination topics above those of the source, when
+//! `stop --raise-epochs` ends their mirroring. It stores each partition's *origin* (its leader and
+//! replica order) in truemirror's state topic, runs the elections, restores the origins, and then
+//! lets the topic become writable. An error on the destination only causes a warning, because it
+//! must not keep clients from using the topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +20,13 @@ use truemirror_sync::jobs::context::MirrorContext;
 use super::elections::{Elections, Goal, Participant, Participants};
 use super::survey::{PartitionEpochs, Survey, TopicRecords, survey};
 
-/// How long after the raise elections may still run to restore the original leaders.
+/// The additional time for elections that restore the original leaders, once the epochs are raised.
 const RETURN_LIMIT: Duration = Duration::from_secs(5);
 
-/// The pause after a survey that failed.
+/// The pause after a failed `survey`, which reads the partitions' leaders and epochs.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The consequence of an epoch that is too low.
+/// The warning for a topic that becomes writable with a leader epoch that is too low.
 const NOT_RAISED: &str = "stopping without raising the leader epochs: restart the consumers, or \
                           they may skip or reprocess records";
 
@@ -36,8 +37,8 @@ fn is_due(record: &TopicValue) -> bool {
     record.leader_epochs.raise == Raise::Due
 }
 
-/// Raises the epochs of the topics that are due, and restores the partitions that an earlier
-/// attempt left with a changed replica order.
+/// Raises the epochs of the topics whose state record asks for it, and restores the partitions that
+/// an earlier attempt left with a changed replica order.
 pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unavailable> {
     let MirrorContext { states, mirror, .. } = context;
     let (_, mut records) = states.records_here(mirror).await?;
@@ -66,7 +67,9 @@ pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unav
     states.change_epochs(mirror, changes).await
 }
 
-/// Reports that no election takes place. Returns the recorded origins, for a later attempt.
+/// Called when the leaders and epochs could not be read before the deadline, so no election takes
+/// place. Logs and stores the failure. Returns the stored origins, which a later attempt must still
+/// restore.
 async fn give_up(
     context: &MirrorContext,
     records: &TopicRecords,
@@ -105,7 +108,7 @@ async fn elect(
 
     let mut unrestored = BTreeMap::new();
     if !elections.participants.is_empty() {
-        // The origins are recorded first, so that the next coordinator can restore them.
+        // Store the origins first, so that another process can restore them if this one dies.
         let changes: Vec<_> = origins_by_topic(&elections.participants)
             .into_iter()
             .map(|(topic, origins)| (topic, EpochChange::Begin(origins)))
@@ -148,7 +151,8 @@ async fn elect(
     Ok(origins_by_topic(&elections.participants))
 }
 
-/// The partitions that need elections or have had some. The other partitions go into the `report`.
+/// Returns the partitions that need elections, or that an earlier attempt left to be restored. The
+/// other partitions go into the `report`.
 fn choose_participants(
     records: &TopicRecords,
     survey: Survey,

@@ -26,7 +26,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a failover waits for the source's current epochs before it uses the recorded ones.
 const SOURCE_WAIT: Duration = Duration::from_secs(1);
 
-/// The state records of topics, by topic name.
+/// The entries that truemirror's state topic has for these topics, by topic name.
 pub(super) type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
 
 pub(super) type Survey = BTreeMap<TopicPartition, PartitionEpochs>;
@@ -40,14 +40,16 @@ pub(super) struct PartitionEpochs {
     pub(super) source_epoch: LeaderEpoch,
     /// The source's leader and its epoch, if the source has just reported them.
     pub(super) source_leader: Option<(BrokerId, LeaderEpoch)>,
-    /// The lowest epoch of the copy with which running consumers skip no record.
+    /// The lowest leader epoch on the destination with which running consumers skip no record.
     pub(super) needed: LeaderEpoch,
-    /// Why truemirror must not change the replicas of the partition.
+    /// Why truemirror cannot reorder the partition's replicas, which each election needs. Examples
+    /// are a missing permission and a reassignment in progress.
     pub(super) barrier: Option<String>,
     pub(super) is_reassigning: bool,
 }
 
 impl PartitionEpochs {
+    /// Returns by how much the leader epoch on the destination must still rise.
     pub(super) fn missing_steps(&self) -> i32 {
         self.copy.steps_to(self.needed)
     }
@@ -132,7 +134,8 @@ async fn missing_election_permission_at(
     })
 }
 
-/// The mirrored partitions of these topics. Leaves out topics that the destination does not have.
+/// Surveys the mirrored partitions of these topics. Leaves out topics that the destination does not
+/// have.
 pub(super) async fn survey(
     context: &MirrorContext,
     records: &TopicRecords,
@@ -260,9 +263,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_partition_with_a_low_epoch_has_a_blocker() {
+    fn an_election_blocker_is_reported_only_if_the_leader_epoch_is_too_low() {
         let one_replica = EpochBlocker::OneReplica.to_string();
-        // The source has epoch 7. The copy has this epoch, these replicas and this barrier.
+        // The source has epoch 7. The columns are the destination's epoch, its number of replicas,
+        // the `barrier` field and the expected blocker.
         let cases = [
             (7, 2, None, None),
             (7, 2, Some("no right"), Some("no right")),

@@ -99,7 +99,7 @@ fn repeats(
         let destination = match at_destination.get(&group) {
             Some(Ok(offsets)) => offsets,
             Some(Err(code)) => return Err(format!("group {group} on the standby: {code}")),
-            // The destination is too old for share groups, so nothing is copied for them.
+            // The destination is too old for share groups, so their offsets are not synced.
             None if at_source.shares.contains(&group) => continue,
             None => return Err(format!("group {group}: the standby is not responding")),
         };

@@ -51,12 +51,13 @@ impl Forecaster {
         }
     }
 
-    /// The estimated time of a stop of all topics. Sends no request.
+    /// Estimates how long a failover would take to make all topics writable. Sends no request.
     pub fn stop_time(&self) -> StopTime {
         StopTime::of(self.partitions(BTreeMap::new()).len(), self.long_poll)
     }
 
-    /// Reads both clusters. Takes less than 30 s, even if a cluster is unreachable.
+    /// Reads both clusters, and returns the forecast. Takes less than 30 s, even if a cluster is
+    /// unreachable.
     #[truemirror_host::boxed]
     pub async fn forecast(&self) -> Forecast {
         let context = &self.lister.context;
@@ -86,8 +87,10 @@ impl Forecaster {
             self.repeats(&copies)
         );
 
-        // Commands treat a partition as unknown if a process reports its state but there is no
-        // count for it. No process reports a new partition, so it is marked as unknown here.
+        // The command that prints the forecast shows a partition's loss as unknown if a truemirror
+        // process reports the partition, but the forecast has no count for it. No process reports a
+        // partition that is not mirrored yet, so the command would miss it. Such a partition is
+        // marked as unknown here instead.
         for (partition, state) in states {
             if state == PartitionState::Unknown {
                 let unknown = Uncopied {
@@ -100,7 +103,8 @@ impl Forecaster {
         forecast
     }
 
-    /// Lists both clusters, because the last refresh may lack the newest topics and partitions.
+    /// Fetches fresh metadata from both clusters, because the cached metadata may lack the newest
+    /// topics and partitions.
     async fn list_topics(&self) -> Result<BySide<Arc<Metadata>>, String> {
         let context = &self.lister.context;
         if !context.states.model().is_loaded() {
@@ -122,7 +126,8 @@ impl Forecaster {
         }
     }
 
-    /// `partition_counts` has the topics that the source has just listed.
+    /// Returns the partitions that the forecast covers. `partition_counts` has the selected topics
+    /// from the source's fresh metadata.
     fn partitions(&self, partition_counts: BTreeMap<Arc<str>, i32>) -> Partitions {
         let context = &self.lister.context;
         let model = context.states.model();
@@ -134,7 +139,7 @@ impl Forecaster {
         covered_partitions(partition_counts, &topic_records, states)
     }
 
-    /// The losses of all partitions whose logs both clusters know.
+    /// Counts the unmirrored records of each partition whose offsets both clusters have reported.
     async fn losses(
         &self,
         partitions: &[TopicPartition],
@@ -166,7 +171,8 @@ impl Forecaster {
     }
 }
 
-/// Reads the records that only the source has, for at most `reading_timeout`.
+/// Counts the records that only the source has, by reading them for at most `reading_timeout`.
+/// `copies` and `originals` are the start and end offsets on the destination and on the source.
 pub(crate) async fn count_missing(
     context: &MirrorContext,
     destination_listing: &Metadata,
@@ -174,8 +180,9 @@ pub(crate) async fn count_missing(
     originals: &Originals,
     reading_timeout: Duration,
 ) -> BTreeMap<TopicPartition, Uncopied> {
-    // Counting compares the records themselves, so it needs neither the failback history nor the
-    // observations of the partition owners.
+    // `Effort::Count` compares the records themselves. So it needs neither the reverse mirror's
+    // stored state (`pair_states`) nor the reports of the processes that mirror the partitions
+    // (`observations`).
     let meter = LossMeter {
         mirror: &context.mirror,
         states: context.states.model(),

@@ -11,8 +11,9 @@ use truemirror_domain::types::TopicPartition;
 /// The partitions of a forecast, with their recorded states.
 pub(super) type Partitions = BTreeMap<TopicPartition, PartitionState>;
 
-/// The partitions that the source lists or the state topic knows, without those whose stop is
-/// complete.
+/// Returns the partitions that exist on the source (`partition_counts`) or have a state in
+/// truemirror's state topic. Leaves out those whose mirroring has fully stopped, because they have
+/// already failed over.
 pub(super) fn covered_partitions(
     partition_counts: BTreeMap<Arc<str>, i32>,
     topic_records: &BTreeMap<Arc<str>, TopicValue>,
@@ -32,7 +33,8 @@ pub(super) fn covered_partitions(
     }
 
     for (partition, state) in recorded_states {
-        // A STOPPED partition is in the map already if its topic was started again.
+        // A STOPPED partition is covered only if mirroring of its topic was started again, in which
+        // case the loop above has added it.
         if state != PartitionState::Stopped || partitions.contains_key(&partition) {
             partitions.insert(partition, state);
         }
@@ -50,7 +52,8 @@ mod tests {
 
         let copied = Some(DesiredState::Mirroring);
         let stopped = Some(DesiredState::Stopped);
-        // The partitions at the source, the desired state, the recorded and the covered states.
+        // The columns are the source's partition count, the topic's desired state, the recorded
+        // states of its partitions, and the expected result.
         let cases: [(i32, _, &[_], &[_]); 7] = [
             (2, None, &[], &[Unknown, Unknown]),
             (2, copied, &[Mirroring], &[Mirroring, Unknown]),

@@ -1,8 +1,9 @@
-//! Detects *late writes*: records that a forgotten producer still writes to the source after its
-//! topic was switched or failed over. The mirror's coordinator polls the source's end offsets,
-//! samples any new records to identify their producers, and stores the result in the state topic as
-//! the topic's *watch*. `domain::failover::forgotten_producers` plans these reads and interprets
-//! them. A stop never waits for this job.
+//! Detects *late writes*: records that a forgotten producer still writes to the source after a
+//! switch or failover has ended the mirroring of its topic (its *stop*). The process that
+//! coordinates the mirror polls the source's end offsets, samples any new records to identify their
+//! producers, and stores the result in truemirror's state topic as the topic's *watch*.
+//! `domain::failover::forgotten_producers` plans these reads and interprets them. A stop never
+//! waits for this job.
 
 mod reads;
 
@@ -46,8 +47,9 @@ const READ_AT_ONCE: usize = 8;
 /// The most characters of a `transactional.id` that are recorded.
 const NAME_CHARS: usize = 200;
 
-/// Runs until the mirror stops. Topics that the mirror does not select are not watched, because
-/// they were not stopped by a failover.
+/// Runs the job until the mirror shuts down. Topics that the mirror does not select are not
+/// watched, because they were not stopped by a failover. `upstream` is truemirror's state topic on
+/// the source.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
     let job = WatchJob {
@@ -65,9 +67,10 @@ pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upst
 struct WatchJob {
     context: MirrorContext,
     /// The time of the next round that reads all watched topics. Rounds before it only begin the
-    /// watches of new stops.
+    /// watches of newly stopped topics.
     next_full_round: Instant,
     selector: TopicSelector,
+    /// truemirror's state topic on the source, which shows failbacks and reverse mirrors.
     upstream: Upstream,
     /// When this process started watching each topic.
     watched_since: BTreeMap<Arc<str>, Instant>,
@@ -79,11 +82,12 @@ struct WatchJob {
 
 /// A topic in one round.
 struct WatchedTopic {
-    /// The record of the topic, with the watch as it was before this round.
+    /// The topic's entry in the state topic, with the watch as it was before this round.
     record: TopicValue,
     watch: SourceWatch,
-    /// The number of records that were on the source before the watch began, but that the stop
-    /// could not report because the source was unreachable. Counts only those found in this round.
+    /// The number of unmirrored records that were on the source before the watch began, but that
+    /// could not be counted at the stop because the source was unreachable. Counts only those found
+    /// in this round.
     old_tail: i64,
 }
 
@@ -101,14 +105,15 @@ impl Periodic for WatchJob {
         if is_full_round {
             self.next_full_round = Instant::now() + self.context.refresh_interval;
         }
-        // A change of the state topic starts a round too, so that the watch of a new stop learns at
-        // once where the source's logs end.
+        // A change of the state topic starts a round too, so that the watch of a newly stopped
+        // topic learns at once where the source's logs end.
         Pause::UntilChange(SPACING, Some(self.next_full_round))
     }
 }
 
 impl WatchJob {
-    /// The stopped topics whose watch runs or has yet to begin. Only the coordinator has any.
+    /// Returns the state records of the stopped topics whose watch is running or has yet to begin.
+    /// Returns none unless this process coordinates the mirror.
     fn records_to_watch(&self) -> BTreeMap<Arc<str>, TopicValue> {
         let MirrorContext { mirror, states, .. } = &self.context;
         let model = states.model();
@@ -126,15 +131,16 @@ impl WatchJob {
         records
     }
 
-    /// True for a topic that was switched without a reverse mirror. Such a migration takes weeks,
-    /// and no reverse mirror would notice a late record. So its watch starts at the offset of the
-    /// switch, and does not end after a day.
+    /// Returns true for a topic that was switched without a reverse mirror, as in a migration. A
+    /// migration takes weeks, and no reverse mirror would notice a late record. So this watch
+    /// starts at the offset of the switch, and does not end after a day as other watches do.
     fn is_migrated(&self, topic: &Arc<str>) -> bool {
         let MirrorContext { mirror, states, .. } = &self.context;
         states.pairing(mirror).is_none() && states.model().is_switched(mirror, topic)
     }
 
-    /// The stopped topics that have no watch yet, and in a full round those with a running one too.
+    /// Returns the topics to check in this round: the stopped topics that have no watch yet and, in
+    /// a full round, also those with a running watch.
     fn topics_of_round(&mut self, is_full_round: bool) -> WatchedTopics {
         let records = self.records_to_watch();
         self.watched_since.retain(|name, _| {
@@ -178,8 +184,10 @@ impl WatchJob {
         let source = &self.context.source;
         let ends = read_ends(source, &metadata, self.context.request_timeout).await;
 
-        // A failback records its stop before clients can write. So reading the state topic after
-        // the end offsets accounts for all legitimate client records below them.
+        // After a failback, clients may write to the source again, and their records are not late
+        // writes. A failback is stored in the source's state topic before clients can write. So
+        // reading that topic after the end offsets reveals any failback that explains records below
+        // them.
         if has_changed_end_offsets(topics, &ends) {
             self.upstream.catch_up(source).await;
         }
@@ -250,8 +258,8 @@ impl WatchJob {
         unnamed_producers.into_iter().collect()
     }
 
-    /// Fetches the metadata of the watched topics if the source is reachable, and notes their IDs
-    /// and partitions.
+    /// Fetches the metadata of the watched topics if the source is reachable, and updates the topic
+    /// IDs and partitions in their watches.
     async fn list_source(&mut self, topics: &mut WatchedTopics) -> Option<Arc<Metadata>> {
         let running = topics.iter().filter(|(_, topic)| !topic.watch.is_over);
         let names: Vec<_> = running.map(|(name, _)| Arc::clone(name)).collect();
@@ -310,8 +318,9 @@ impl WatchJob {
                 let Some(end) = ends.get(&key.partition) else {
                     continue;
                 };
-                // If the source was reachable, the stop has already reported the records it left
-                // there.
+                // `tail_start` is where mirroring ended, so that the unmirrored records after it
+                // can be counted. It is `None` for a watch that begins in this round: the source is
+                // then reachable at the stop, whose result already reports those records.
                 let tail_start = record.source_watch.as_ref().map(|_| {
                     let copy = model
                         .history(&key)
@@ -437,7 +446,9 @@ enum AlarmChange {
     /// The first late records, or a different number of producers. More records alone do not count
     /// as a change.
     Raised(LateWrites),
+    /// The alarm ends because the topic is no longer watched.
     EndedWithWatch,
+    /// The alarm ends because the source no longer has the late records.
     RecordsGone,
 }
 
@@ -548,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn detects_any_end_offset_that_differs_from_the_recorded_one() {
+    fn detects_a_source_end_offset_that_differs_from_the_recorded_one() {
         let topics = WatchedTopics::from([("orders".into(), topic(watch(0, 0), watch(0, 0)))]);
         let cases = [(0, 10, false), (0, 11, true), (0, 9, true), (1, 0, true)];
         for (index, end, expected) in cases {

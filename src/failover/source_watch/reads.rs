@@ -1,7 +1,7 @@
-//! The requests with which the source is checked for late writes after a switch or failover: they
-//! read its end offsets, and a sample of any new batches to identify their producers. The caller
-//! interprets the results. An unreachable broker is not reported, because that is normal after a
-//! failover.
+//! The requests that check the source for *late writes*, which a forgotten producer still sends
+//! there after a switch or failover. They read its end offsets, and a sample of any new batches to
+//! identify their producers. The caller interprets the results. An unreachable broker is not
+//! reported, because that is normal after a failover.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,11 +19,11 @@ use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 use truemirror_kafka::records::tail::tail;
 
-/// How many bytes are read from the start of a range. If the range is longer, only its tail is read
-/// in addition.
+/// How many bytes are read from the start of a range of new offsets. If the range is longer, its
+/// last batches are read too, and the middle is skipped.
 const HEAD_BYTES: usize = 64 * 1024;
 
-/// The watch reads uncommitted records too, because an open transaction shows its producer.
+/// Uncommitted records are read too, because an open transaction also reveals its producer.
 const ISOLATION: IsolationLevel = IsolationLevel::ReadUncommitted;
 
 /// The first batches of a range.
@@ -69,12 +69,13 @@ pub(super) async fn read_ends(
     ends
 }
 
-/// Performs the reads planned in `look`. A log that has not grown and has no alarm needs no
-/// request.
+/// Performs the reads planned in `look`. A log needs no request if it has not grown and no late
+/// writes were found in it earlier.
 pub(super) async fn read_sample(log: &Log, look: &PartitionCheck) -> Result<Sample, ReadError> {
     let mut sample = Sample::default();
 
-    // If the reverse mirror wrote the last record, the new offsets need not be read.
+    // A reverse mirror is writing to this log. If it also wrote the last record, the new offsets
+    // need not be read.
     if look.expects_copies && !look.range.is_empty() {
         let end = look.range.end;
         let last = read_head(log, end.saturating_sub(1)..end, 1).await?.batches;
@@ -99,7 +100,8 @@ pub(super) async fn read_sample(log: &Log, look: &PartitionCheck) -> Result<Samp
     Ok(sample)
 }
 
-/// Reads batches until they have `bytes`. With 1, it reads only the first batch.
+/// Reads batches from the start of `range` until their size reaches `bytes`. With 1, it reads only
+/// the first batch.
 async fn read_head(log: &Log, mut range: Range<i64>, bytes: usize) -> Result<Head, ReadError> {
     let mut batches = Vec::new();
     let mut bytes_left = bytes;
@@ -112,7 +114,8 @@ async fn read_head(log: &Log, mut range: Range<i64>, bytes: usize) -> Result<Hea
                 batches.push(to_written(&batch));
             }
             Ok(None) => break,
-            // Retention has removed the start. The range shrinks each time, so the loop ends.
+            // Retention has deleted the start of the range, so continue at the new log start
+            // offset. The range shrinks each time, so the loop ends.
             Err(ReadError::OutOfRange {
                 log_start,
                 position,

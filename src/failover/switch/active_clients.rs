@@ -43,7 +43,8 @@ fn in_words(topics: &BTreeSet<Arc<str>>) -> String {
 }
 
 impl Switcher {
-    /// One line for each fact that an operator should know before the switch.
+    /// Returns one line for each fact that an operator should know before the switch. `topics` is
+    /// sorted.
     pub(super) async fn active_clients(
         &self,
         topics: &[Arc<str>],
@@ -115,7 +116,8 @@ impl Switcher {
         Ok(lines)
     }
 
-    /// Kafka does not reveal a producer's principal, but the ACLs show who is allowed to write.
+    /// Returns a line that names the principals that may write to `topics`. Kafka does not reveal
+    /// an active producer's principal, so the ACLs are the best hint at who is writing.
     async fn allowed_writers(&self, topics: &[Arc<str>]) -> Option<String> {
         let context = self.context();
         let denials = Denials {
@@ -147,7 +149,7 @@ impl Switcher {
         Ok(producer_lines(states_by_partition, now_ms))
     }
 
-    /// The groups with members that read these sorted topics.
+    /// Returns one line for each group whose members read any of these sorted topics.
     async fn groups_with_members(
         &self,
         cluster: &Cluster,
@@ -196,7 +198,8 @@ fn producer_lines(
 
     let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();
     for (partition, states) in states_by_partition {
-        // Our own producers are left from the time when this cluster was the standby.
+        // Skip truemirror's own producer IDs. They are left from the time when this cluster was the
+        // standby, and a mirror wrote to it.
         for state in states
             .iter()
             .filter(|state| !is_of_truemirror(state.producer_id))

@@ -19,7 +19,8 @@ use super::context::Switcher;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// The pause while a topic is blocked, so that `status` recovers soon after the cause is fixed.
+/// The pause while the validation of a topic fails, so that `status` recovers soon after the cause
+/// is fixed.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// How many topics each round revalidates, oldest result first, because permissions and policies
@@ -30,7 +31,7 @@ const REPEATED_TOPICS: usize = 20;
 const TOPICS_AT_ONCE: usize = 500;
 
 impl Switcher {
-    /// Runs until the mirror stops.
+    /// Runs the background validation until the mirror shuts down.
     #[truemirror_host::boxed]
     pub async fn watch_final_configs(self) {
         let job = ConfigWatch {
@@ -44,14 +45,15 @@ impl Switcher {
 
 struct ConfigWatch<'s> {
     switcher: &'s Switcher,
-    /// By topic.
+    /// The latest result for each topic.
     results: BTreeMap<Arc<str>, Validation>,
     next_repeat: Instant,
 }
 
 struct Validation {
     at: Instant,
-    /// The epoch of the topic's record, which has the configs to restore.
+    /// The version of the topic's entry in truemirror's state topic at the time of the validation.
+    /// That entry has the configs to restore, so a new version invalidates the result.
     state_epoch: i32,
     blocker: Option<ClusterDifference>,
 }
@@ -87,7 +89,8 @@ impl Periodic for ConfigWatch<'_> {
 }
 
 impl ConfigWatch<'_> {
-    /// The state epochs of the topics that a switch would restore. Only the coordinator has any.
+    /// Returns the mirrored topics that have config overrides, each with the version of its entry
+    /// in the state topic. Returns none unless this process coordinates the mirror.
     fn held_topics(&self) -> BTreeMap<Arc<str>, i32> {
         let MirrorContext { mirror, states, .. } = self.switcher.context();
         if !states.coordinates(mirror) {
@@ -99,8 +102,8 @@ impl ConfigWatch<'_> {
         })
     }
 
-    /// The new and changed topics, the blocked ones, and now and then those with the oldest
-    /// results.
+    /// Returns the topics to validate in this round: the new and changed ones, those that failed
+    /// the last time, and, once per `INTERVAL`, those with the oldest results.
     fn due_topics(&mut self, epochs: &BTreeMap<Arc<str>, i32>) -> Vec<Arc<str>> {
         let mut repeated = 0;
         if Instant::now() >= self.next_repeat {

@@ -21,8 +21,8 @@ use truemirror_sync::jobs::context::MirrorContext;
 use crate::listing::Lister;
 use crate::write_fence::WriteFence;
 
-/// The timeout for repeating a completed switch. It is shorter than the timeout for a call that
-/// another process forwards.
+/// The timeout for `Switcher::repeat`. Another truemirror process may have forwarded the command to
+/// this one, so this is shorter than the timeout with which that process waits for the response.
 const REPEAT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Switches the topics of one mirror. Cheap to clone.
@@ -30,7 +30,7 @@ const REPEAT_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct Switcher {
     pub lister: Lister,
     pub configs: ConfigSync,
-    /// Absent if groups are not synced.
+    /// Runs rounds of consumer offset sync for a switch. `None` if offset sync is off.
     pub groups: Option<SwitchRounds>,
     pub group_filter: NameFilter,
     pub fence: WriteFence,
@@ -50,12 +50,14 @@ impl Switcher {
         self.context().destination.name()
     }
 
-    /// Waits for the transactions that have added a partition of these sorted topics.
+    /// Returns `Event::Waiting` while an open transaction on the source has added a partition of
+    /// these sorted topics.
     ///
-    /// A transaction can add a partition without writing a record to it, for example if the write
-    /// fence denied the write. The last stable offset does not reveal such a transaction. Its
-    /// marker would occupy the first offset after the stop, which the reverse mirror needs for a
-    /// mirrored record.
+    /// A transaction can add a partition without writing a record to it, for example if the
+    /// switch's ACL against producers (its write fence) denied the write. The last stable offset
+    /// does not reveal such a transaction. Its commit or abort marker would occupy the first source
+    /// offset after mirroring ends. The reverse mirror needs that offset for the first record that
+    /// clients write on the destination.
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
         let markers = open_transactions(&context.source, context.request_timeout).await;
@@ -79,7 +81,8 @@ impl Switcher {
         groups.copy(topics).await.map_err(event_from_sync_error)
     }
 
-    /// The warnings about these sorted topics, if their stop has not raised all leader epochs.
+    /// Returns warnings about those of these sorted topics whose leader epochs `--raise-epochs`
+    /// could not raise.
     pub(super) fn epoch_warnings(&self, topics: &[Arc<str>]) -> Vec<String> {
         let context = self.context();
         let mut reasons = context.states.model().epochs_not_raised(&context.mirror);
@@ -87,8 +90,10 @@ impl Switcher {
         not_raised_warnings(&reasons)
     }
 
-    /// Applies the rules of `status` to fresh offsets of all groups, so that none skips a record.
-    /// After a failed ACL sync, also applies them to the ACLs that exist.
+    /// The last check before the switch stops mirroring. It applies the rules of
+    /// `truemirror status` to freshly read offsets of all groups, so that no group skips a record
+    /// on the destination. If the last ACL sync has failed, it also applies those rules to the ACLs
+    /// that exist now.
     pub(super) async fn check_before_stop(
         &self,
         topics: &[Arc<str>],
@@ -108,8 +113,10 @@ impl Switcher {
         }
     }
 
-    /// For the groups of the selected topics, syncs their offsets in topics that were switched
-    /// earlier. Returns warnings about the groups that were skipped.
+    /// In a migration with several switches, a group can stay on the source and keep consuming
+    /// topics that have already moved. When this switch moves the group's other topics, this syncs
+    /// its offsets in those earlier topics too. Returns warnings about the groups that were
+    /// skipped.
     pub(super) async fn carry_late_offsets(
         &self,
         options: &SwitchOptions,

@@ -1,6 +1,6 @@
 //! The dry run of a planned switch. It runs only the first step, which checks whether the switch
-//! could succeed, and lists the clients that are still active. It does not record a switch, set a
-//! write fence or stop a topic.
+//! could succeed, and lists the clients that are still active. It stores nothing, creates no ACL,
+//! and does not stop mirroring.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use truemirror_wire::switch_record::SwitchResult;
 use super::context::Switcher;
 use super::ends::read_ends;
 
-/// The timeout for a dry run. It is shorter than the timeout for a call that another process
-/// forwards.
+/// The timeout for a dry run. Another truemirror process may have forwarded the command to this
+/// one, so this is shorter than the timeout with which that process waits for the response.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The pause between two reads of the end offsets.
@@ -94,7 +94,8 @@ impl Switcher {
 fn find_blocker(next_task: Option<SwitchAction>, progress: &mut Progress) -> Option<String> {
     let (task, remedy) = match next_task {
         Some(task) => (task, ""),
-        // Syncing the offsets of thousands of busy groups can exceed the dry run's timeout.
+        // A timeout need not mean that the real switch would fail: syncing the offsets of thousands
+        // of busy groups can take longer than the dry run allows.
         None => (
             progress.timed_out(),
             "; switch --yes repeats this check within its --timeout",

@@ -41,7 +41,8 @@ pub(super) async fn read_offsets(
     Ok(offsets)
 }
 
-/// Runs requests to the source, with the same timeout after which a stop considers the source dead.
+/// Runs requests to the source, and returns `Event::Unresponsive` if they fail or time out. The
+/// timeout is the same one after which a failover considers the source dead.
 pub(super) async fn ask_source<T>(
     source: &Cluster,
     requests: impl Future<Output = Result<T, String>>,

@@ -1,7 +1,7 @@
 //! While a topic is mirrored, some of its configs are overridden on the destination, and the last
 //! step of a switch restores them. This file sends those final changes in advance with
-//! `validate_only`, so that a switch that would fail there is aborted before it stops any topic. It
-//! changes no configs.
+//! `validate_only`, so that a switch that would fail there is aborted while all topics are still
+//! mirrored. It changes no configs.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,8 +25,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl Switcher {
-    /// Aborts the switch if the destination does not respond, or if it would delete records that
-    /// the source keeps.
+    /// Validates the final config changes. Returns a blocker, which aborts the switch, if the
+    /// destination does not respond, or if it rejects a change and would therefore delete records
+    /// that the source keeps.
     pub(super) async fn validate_final_configs(
         &self,
         topics: &[Arc<str>],
@@ -61,7 +62,8 @@ impl Switcher {
         blocker.map_or(Ok(()), |reason| Err(Event::Blocker(reason)))
     }
 
-    /// For each blocked topic, why its switch would be aborted. Errors are retriable.
+    /// Returns the topics whose final config changes would abort a switch, each with the reason.
+    /// The caller may retry after any error.
     pub(super) async fn find_config_blockers(
         &self,
         topics: &[Arc<str>],
@@ -117,7 +119,7 @@ impl Switcher {
         )
     }
 
-    /// The warnings about these sorted topics, if their stop has not restored all of their configs.
+    /// Returns warnings about those of these sorted topics whose configs could not all be restored.
     pub(super) fn config_warnings(&self, topics: &[Arc<str>]) -> Vec<String> {
         let context = self.context();
         let mut by_topic = context.states.model().config_mismatches(&context.mirror);

@@ -1,14 +1,16 @@
-//! Before a switch stops its topics, the jobs that sync ACLs, quotas and group configs each run one
-//! last time. This file decides what a failure of that run means: the switch waits after a
-//! retriable error, and continues with a warning after any other.
+//! Before a switch stops mirroring its topics, the jobs that sync ACLs, quotas and group configs
+//! each run one last time. This file decides what a failure of that run means: the switch waits
+//! after a retriable error, and continues with a warning after any other.
 
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::status::JobName;
 use truemirror_sync::jobs::RoundError;
 
-/// Returns the event for the first retriable failure. Each earlier failure is added to `warnings`.
-/// Whether missing ACLs block the switch depends on the applications, and is decided by the final
-/// check before the stop.
+/// Returns `Event::Waiting` for the first retriable failure. Each non-retriable failure before it
+/// is added to `warnings`.
+///
+/// Even a failed ACL sync is only a warning here. Whether missing ACLs block the switch depends on
+/// which ones the applications need, and `Switcher::check_before_stop` decides that afterwards.
 pub(super) fn check_failures(
     failures: impl IntoIterator<Item = (JobName, RoundError)>,
     warnings: &mut Vec<String>,
@@ -34,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_switch_waits_for_a_retriable_failure_and_warns_of_any_other() {
+    fn a_switch_waits_for_a_retriable_sync_failure_and_warns_of_any_other() {
         let why = || "why".to_owned();
         let cases = [
             (JobName::Acls, RoundError::Failed(why()), "warns"),

@@ -1,6 +1,7 @@
 //! At the end of a switch, checks whether the source received records after mirroring stopped.
-//! Without a write fence, a producer can write at any time, and its records are then missing on the
-//! destination. The result is only a warning, and never holds up the switch.
+//! Unless `switch --fence` has denied Write there, a producer can write at any time, and its
+//! records are then missing on the destination. The result is only a warning, and never holds up
+//! the switch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +21,7 @@ use super::ends::read_offsets;
 /// The logs that are read at the same time.
 const READ_AT_ONCE: usize = 8;
 
-/// The offsets that were appended to each source partition since the stop.
+/// The offsets that were appended to each source partition since mirroring stopped.
 type NewOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
 /// The warning about late records, if the source has any.
@@ -66,14 +67,16 @@ pub(super) async fn late_records_warning(
     )))
 }
 
-/// The offsets after the stop. A negative `stopped_at` means that the stop offset is unknown.
+/// Returns the source offsets from `stopped_at`, where mirroring stopped, if there are any. A
+/// negative `stopped_at` means that this offset is unknown.
 fn offsets_since(stopped_at: i64, source_end: i64) -> Option<Range<i64>> {
     let has_grown = (0..source_end).contains(&stopped_at);
     has_grown.then_some(stopped_at..source_end)
 }
 
-/// The partitions whose new offsets are not copies, each with its first new offset. Clients can
-/// already write at the destination, and the pair copies their records to the source.
+/// Returns the source partitions whose new records come from clients, each with its first new
+/// offset. New records need not come from clients: the destination is already writable, and a
+/// reverse mirror copies its records to the source.
 async fn written_by_clients(
     context: &MirrorContext,
     new_offsets: NewOffsets,
@@ -99,8 +102,8 @@ async fn written_by_clients(
         let topic_id = record.unwrap_or_default().source_topic_id;
 
         reads.push(async move {
-            // A mirrored log is never ahead of its original, so a client must have written to this
-            // one.
+            // The reverse mirror can never make the source's log longer than the destination's, so
+            // a client must have written to the source.
             if source_is_ahead {
                 return Ok(Some((partition, offsets.start)));
             }
@@ -125,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_offsets_exist_only_if_the_source_ends_after_a_known_stop_offset() {
+    fn late_records_exist_only_if_the_source_ends_after_the_offset_where_mirroring_stopped() {
         let cases = [
             ("one more record", 10, 11, Some(10..11)),
             ("the first records of an empty log", 0, 3, Some(0..3)),

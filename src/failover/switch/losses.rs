@@ -1,6 +1,7 @@
 //! Warns about records that applications may miss after a switch even though the destination has
-//! caught up: gaps or missed deletions recorded during mirroring, and groups whose offsets are not
-//! synced. These warnings never block the switch.
+//! caught up. There are three causes: records that expired on the source before they were mirrored
+//! (a *gap*), tombstones that compaction removed before they were mirrored (*missed deletions*),
+//! and groups whose offsets are not synced. These warnings never block the switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +39,8 @@ impl Switcher {
         record_warning.into_iter().chain(group_warning).collect()
     }
 
-    /// The first gap or missed deletion that no operator has acknowledged.
+    /// Describes the first recorded gap or missed deletion in these sorted topics that no operator
+    /// has acknowledged.
     fn recorded_loss(&self, topics: &[Arc<str>]) -> Option<String> {
         let context = self.context();
         let partitions = context.states.model().partitions_of(&context.mirror);

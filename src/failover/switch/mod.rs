@@ -1,7 +1,7 @@
 //! The job that runs a switch: a planned move of topics to the destination, without data loss. The
-//! `switch` command only writes a record to the state topic. The process that coordinates the
-//! mirror picks it up here and carries it out, so another process can resume the switch after a
-//! crash.
+//! `switch` command only writes a *switch record* to truemirror's state topic. The process that
+//! coordinates the mirror picks it up here and carries it out, so another process can resume the
+//! switch after a crash.
 
 mod active_clients;
 mod config_watch;
@@ -27,11 +27,11 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 pub use self::context::Switcher;
 use self::run::{Interrupted, SwitchClock, SwitchRun};
 
-/// The pause before an interrupted switch resumes from its record.
+/// The pause before an interrupted switch resumes from its switch record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 impl Switcher {
-    /// Runs switches until the mirror stops.
+    /// Runs each requested switch, until the mirror shuts down.
     #[truemirror_host::boxed]
     pub async fn run(self) {
         let job = SwitchJob {
@@ -46,10 +46,10 @@ impl Switcher {
 /// Runs the recorded switch of a mirror whenever this process coordinates the mirror.
 struct SwitchJob<'s> {
     switcher: &'s Switcher,
-    /// The clock of the last switch. It outlives an interruption, whose time counts towards the
-    /// timeout of the switch too.
+    /// Measures the duration of the latest switch. It is kept when the switch is interrupted, so
+    /// that the interruption counts towards the switch's timeout too.
     clock: Option<SwitchClock>,
-    /// The last switch for which a write fence warning was logged. IDs start at 1.
+    /// The ID of the last switch for which `warn_of_fence` has logged its warning. IDs start at 1.
     warned_switch_id: i32,
 }
 
@@ -70,8 +70,10 @@ impl SwitchJob<'_> {
         SwitchRun::new(self.switcher, clock, switch).finish().await
     }
 
-    /// Warns once for each switch. The fence must stay, because another coordinator may have
-    /// decided the stop.
+    /// Called when this process can no longer update the switch record. Warns, once for each
+    /// switch, that the write fence (the ACL of `--fence` that denies Write on the source) may
+    /// still be in place. This process must not remove it: another process may have continued the
+    /// switch and made the destination writable.
     fn warn_of_fence(&mut self, switch: &SwitchValue) {
         let may_have_fence = switch.options.fence && switch.step != SwitchStep::Writable;
         if !may_have_fence || self.warned_switch_id == switch.id {

@@ -1,7 +1,10 @@
 //! Works out which topics and partitions a running switch covers, from the source's current
 //! metadata. Topics can be created, expanded or recreated during a switch, so it may have to add
-//! them, wait until they are mirrored, or abort. `states` evaluates the recorded states of topics
-//! and partitions.
+//! them, wait until they are mirrored, or abort. `states` evaluates the *state records*, which
+//! truemirror stores for each mirrored topic and partition.
+//!
+//! A *pair* is two mirrors in opposite directions. For each topic, only the one whose source is the
+//! topic's active cluster runs.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -38,14 +41,16 @@ pub(super) struct SwitchPartitions {
 }
 
 impl Switcher {
-    /// Lists the source, and checks the states of these sorted topics and of their partitions.
+    /// Fetches the source's metadata, and checks the states of these sorted topics and of their
+    /// partitions. An `Err` is the event that makes the switch wait or abort.
     pub(super) async fn list_partitions(
         &self,
         topics: &[Arc<str>],
         patterns: &[Arc<str>],
     ) -> Result<SwitchPartitions, Event> {
-        // This check comes first: an operator who stops the topics because the source is dead must
-        // not wait for the source.
+        // This check comes before any request to the source. If the source is dead and an operator
+        // fails the topics over during the switch, the switch must end without waiting for the
+        // source.
         for topic in topics {
             if let Some(record) = self.topic_record(topic) {
                 check_topic(topic, &record)?;
@@ -69,8 +74,10 @@ impl Switcher {
 
         let mut partitions = SwitchPartitions::default();
         for topic in self.added_topics(topics, &matcher, &source)? {
-            // A switch cannot drop a topic that was never mirrored, so it waits until it is known
-            // whether this one will be mirrored.
+            // A topic without a state record has never been mirrored. Once added, it could not be
+            // dropped from the switch again, even if it turned out not to be mirrored at all. So
+            // the switch waits until that is known. For a pair, the loop at the end of this
+            // function does the waiting.
             let has_record = self.topic_record(&topic).is_some();
             if !has_record && plan.is_some() {
                 continue;
@@ -90,9 +97,9 @@ impl Switcher {
             .not_begun
             .extend(self.returning_topics(&matcher, &source)?);
 
-        // In a pair, wait until a new topic has been assigned a direction. After the switch it
-        // would follow the switched topics, which is harmless only if it is already active on the
-        // destination.
+        // In a pair, wait until each new source topic has been assigned an active cluster. If it
+        // were still unassigned after the switch, it would follow the switched topics and become
+        // active on the destination. That is harmless only if it is already active there.
         if let Some(plan) = plan {
             for topic in self.lister.selected_topics(&source).into_keys() {
                 let belongs_to_destination = plan.topics.get(&topic).is_some_and(|planned| {
@@ -127,7 +134,8 @@ impl Switcher {
         Ok(metadata)
     }
 
-    /// The topics that the patterns select and the switch does not have. `topics` is sorted.
+    /// Returns the topics that the patterns select, but that are not yet among the switch's sorted
+    /// `topics`.
     fn added_topics(
         &self,
         topics: &[Arc<str>],
@@ -148,8 +156,9 @@ impl Switcher {
         Ok(selected.into_keys().filter(is_new).collect())
     }
 
-    /// Partition 0 of each selected topic that is about to be mirrored again: it was recreated, or
-    /// is selected again.
+    /// Returns partition 0, which stands for the whole topic, of each selected topic that is about
+    /// to be mirrored again: it was recreated on the source, or the configuration includes it
+    /// again.
     fn returning_topics(
         &self,
         matcher: &NamePatterns,
@@ -203,7 +212,8 @@ impl Switcher {
         Ok(())
     }
 
-    /// Rejects the switch if the pair has no direction for a topic that the patterns select.
+    /// Rejects the switch if the patterns select a topic for which the pair has no active cluster,
+    /// or two conflicting ones.
     fn check_directions(&self, source: &Metadata, matcher: &NamePatterns) -> Result<(), Event> {
         let context = self.context();
         let Some(pairing) = context.states.pairing(&context.mirror) else {
@@ -238,7 +248,9 @@ impl Switcher {
 
         let metadata = source.topics.get(topic);
         let Some(metadata) = metadata.filter(|metadata| is_same(topic_id, metadata)) else {
-            // The switch drops the topic once its deletion is noted.
+            // The topic is missing on the source, or was recreated. If other known topics still
+            // exist, the source has not been wiped, and the deletion will soon be stored in the
+            // state topic. The switch waits for that, and then drops the topic.
             let pairing = context.states.pairing(&context.mirror);
             let pair = pairing.as_ref().map(|pairing| pairing.records());
             if record.is_some()

@@ -1,6 +1,6 @@
 //! Checks at the start of a planned switch that both clusters will allow each of its steps, so that
-//! a missing permission aborts it before any client is affected. It does not set a write fence or
-//! stop a topic.
+//! a missing permission aborts it before any client is affected. It creates no ACL, and does not
+//! stop mirroring.
 
 use std::sync::Arc;
 
@@ -12,9 +12,12 @@ use super::context::Switcher;
 use crate::epochs::missing_election_permission;
 
 impl Switcher {
-    /// Checks the permissions for the write fence, the leader elections, the final topic configs
-    /// and the consumer offsets. The offsets are checked by running a normal round of offset sync.
-    /// `config_sync` can change the final configs, so it completes before they are validated.
+    /// Checks the permissions for the write fence (an ACL that denies Write on the source), for
+    /// leader elections, for restoring the topic configs that are overridden during mirroring, and
+    /// for consumer offsets. The offsets are checked by running a normal round of offset sync.
+    ///
+    /// `config_sync` is a last sync of the topic configs. It can change the values to restore, so
+    /// it completes before they are validated.
     pub(super) async fn check_permissions(
         &self,
         topics: &[Arc<str>],
@@ -43,8 +46,8 @@ impl Switcher {
         };
         let consumer_offsets = async { Ok(self.sync_offsets(topics).await) };
 
-        // A retriable error from offset sync does not mean that a permission is missing. The final
-        // offset sync retries it.
+        // A retriable error from offset sync does not mean that a permission is missing, so it is
+        // ignored here. A later step of the switch syncs the offsets again.
         match tokio::try_join!(configs, consumer_offsets) {
             Err(blocker) | Ok(((), Err(blocker @ Event::Blocker(_)))) => blocker,
             Ok(_) => Event::Allowed,

@@ -1,8 +1,9 @@
-//! Carries out one planned switch: checks permissions, sets the write fence if requested, waits for
-//! the destination to catch up, syncs the final consumer offsets, stops mirroring, and waits until
-//! the topics are writable. Each step is recorded in the state topic before it takes effect, so
-//! that another process can resume. `domain::failover::switch` chooses the next task, and decides
-//! when the destination has caught up.
+//! Carries out one planned switch: checks permissions, denies Write on the source if requested (the
+//! *write fence*), waits for the destination to catch up, syncs the final consumer offsets, ends
+//! mirroring (the *stop*), and waits until the topics are writable. Each step is written to the
+//! *switch record* in truemirror's state topic before it takes effect, so that another process can
+//! resume. `domain::failover::switch` chooses the next task, and decides when the destination has
+//! caught up.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -35,13 +36,15 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// The additional pause between two polls of the states, unless the state topic changes.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(500);
 
-/// The minimum time after the last record before a new reason for waiting is recorded.
+/// The minimum time between the last write of the switch record and one that only updates the
+/// reason for waiting.
 const REASON_PAUSE: Duration = Duration::from_secs(2);
 
 /// How long a comparison of the end offsets remains valid as the basis for the stop.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(5);
 
-/// A switch that has waited this long revalidates its final configs before it stops.
+/// A switch validates in advance the config changes with which it will restore its topics. If that
+/// validation is older than this, it is repeated before the stop.
 const VALIDATION_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The timeout for removing the write fence. After that, the write fence job keeps trying.
@@ -51,8 +54,8 @@ const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 /// writable and the operator is waiting.
 const LAST_READING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time since the start of a switch: the time in its record when this process took it up, plus
-/// the time that has passed since.
+/// The time since the start of a switch: the elapsed time in the switch record when this process
+/// took it up, plus the time that has passed since.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SwitchClock {
     pub(super) switch_id: i32,
@@ -74,13 +77,13 @@ impl SwitchClock {
     }
 }
 
-/// Why a switch must restart from its record.
+/// Why a switch must restart from its switch record.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Interrupted {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// The coordinator rejected a step, because the record or the comparison it was based on is
-    /// stale.
+    /// A step was not written, because the switch record has changed in the meantime, or the
+    /// comparison of end offsets that the step relies on is too old.
     #[error("the state has changed in the meantime")]
     Overtaken,
 }
@@ -89,15 +92,15 @@ pub(super) enum Interrupted {
 pub(super) struct SwitchRun<'s> {
     switcher: &'s Switcher,
     clock: SwitchClock,
-    /// The switch as this process has last recorded it, with the changes for its next record.
+    /// The switch record as this process last wrote it, plus the changes for the next write.
     switch: SwitchValue,
-    /// The records and consumer offsets that applications may miss. They become warnings if the
-    /// switch reaches its stop. `None` until this process has checked for them.
+    /// Warnings about records and consumer offsets that applications may miss. They are reported
+    /// only if the switch reaches its stop. `None` until this process has checked for them.
     losses: Option<Vec<String>>,
     /// The warnings about share groups, the write fence and the sync jobs. Each offset sync
     /// replaces them, because a cause can go away while the switch waits.
     last_warnings: Vec<String>,
-    /// When this process has validated the final configs of all topics.
+    /// When this process last validated the config changes that will restore the topics.
     validated_at: Option<Instant>,
 }
 
@@ -129,7 +132,8 @@ impl<'s> SwitchRun<'s> {
         self.clock.now().saturating_sub(self.switch.time())
     }
 
-    /// Writes the switch to the state topic, unless its recorded step has changed.
+    /// Writes the switch record with this step and reason. Fails with `Overtaken` if the stored
+    /// step is no longer the one that this process knows.
     async fn record(&mut self, step: SwitchStep, reason: Option<&str>) -> Result<(), Interrupted> {
         let recorded_step = self.switch.step;
         self.switch.spend(self.time_since_last_record());
@@ -147,7 +151,7 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
-    /// Records a new step at once, and a new reason now and then.
+    /// Writes a new step at once. Writes a new reason for waiting at most once per `REASON_PAUSE`.
     async fn record_progress(
         &mut self,
         step: SwitchStep,
@@ -227,7 +231,8 @@ impl<'s> SwitchRun<'s> {
         let switcher = self.switcher;
         let topics = &self.switch.topics;
 
-        // The last copy of configs comes before the fence, so that producers do not wait for it.
+        // Sync the topic configs for the last time now, before the write fence is set, so that this
+        // does not prolong the time in which producers cannot write.
         let topic_set = topics.iter().cloned().collect();
         let config_sync = switcher.configs.clone().last_round(&topic_set);
 
@@ -252,7 +257,8 @@ impl<'s> SwitchRun<'s> {
         let switcher = self.switcher;
         let topics = &self.switch.topics;
 
-        // A switch that resumes after its check step has not looked for losses in this process.
+        // This process has not checked for losses yet if it resumed the switch after the step that
+        // checks the permissions.
         if self.losses.is_none() {
             self.losses = Some(Box::pin(switcher.losses(topics)).await);
         }
@@ -273,8 +279,8 @@ impl<'s> SwitchRun<'s> {
         let is_fenced = self.switch.options.fence;
         let fence_warning = is_fenced.then(|| Box::pin(switcher.fence.hand_over_warning(topics)));
 
-        // The comparison of the logs follows, and sees the markers of all transactions that have
-        // ended by now.
+        // Open transactions are checked here, before the end offsets are compared again. That
+        // comparison then includes the markers of all transactions that have ended by now.
         let (transactions, consumer_offsets, share_group_warning, fence_warning, failed_jobs) = tokio::join!(
             switcher.check_transactions(topics),
             switcher.sync_offsets(topics),
@@ -307,7 +313,8 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    /// Follows the source as it adds and deletes topics, and reads the ends of all logs.
+    /// Updates the switch's topics to those that the source has added or deleted, and reads the end
+    /// offsets of all partitions on both clusters.
     async fn read_logs(&mut self) -> Result<Event, Interrupted> {
         let switcher = self.switcher;
         let asked_at = self.clock.now();
@@ -330,7 +337,8 @@ impl<'s> SwitchRun<'s> {
                 return Ok(Event::Blocker(refusal.to_string()));
             }
 
-            // A recreated topic is added again as soon as it is mirrored.
+            // Drop the topics that are no longer mirrored. A recreated topic is added to the switch
+            // again as soon as its mirroring restarts.
             self.switch.topics = remaining;
             self.record(step, None).await?;
         }
@@ -375,7 +383,7 @@ impl<'s> SwitchRun<'s> {
     }
 
     /// Records the stop of all topics. From then on the switch cannot be aborted. `compared_at` is
-    /// the start of the last comparison of the logs.
+    /// when the last comparison of the end offsets began.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
         let losses = self.losses.take().unwrap_or_default();
         for warning in losses.into_iter().chain(take(&mut self.last_warnings)) {
@@ -415,8 +423,8 @@ impl<'s> SwitchRun<'s> {
         self.record(SwitchStep::Writable, None).await
     }
 
-    /// Has no timeout, because a stop cannot be aborted. The switch's record says what it is
-    /// waiting for.
+    /// Waits until the topics are writable on the destination, and completes the switch. This has
+    /// no timeout, because a stop cannot be aborted. The switch record says what it is waiting for.
     async fn wait_until_writable(&mut self) -> Result<(), Interrupted> {
         let mut changes = self.switcher.context().states.model().watch();
         loop {
@@ -431,8 +439,8 @@ impl<'s> SwitchRun<'s> {
                 }
             }
 
-            // Each poll reads the states of all partitions, which takes CPU time away from the
-            // stop.
+            // Poll sparingly. Each poll reads the states of all partitions, which takes CPU time
+            // away from stopping them.
             sleep(POLL_PAUSE).await;
             timeout(UNCHANGED_PAUSE, changes.changed()).await.ok();
         }
@@ -470,7 +478,7 @@ impl<'s> SwitchRun<'s> {
             return Writability::NotYet("this process has not read the new states yet".to_owned());
         }
 
-        // A deleted topic has no record, and nothing to wait for.
+        // A deleted topic has no entry in the state topic, and nothing to wait for.
         let topics = self.switch.topics.iter();
         let records: Vec<_> = topics
             .filter_map(|topic| Some((topic, model.topic(mirror, topic)?)))
@@ -482,7 +490,8 @@ impl<'s> SwitchRun<'s> {
         let mut unstopped = unstopped
             .into_iter()
             .map(|(key, state)| (key.partition, state));
-        // An earlier topic with the same name may have left states for additional partitions.
+        // Ignore partitions that the destination does not have. Their states may be left over from
+        // an earlier topic with the same name and more partitions.
         let first_unstopped = unstopped.find(|(partition, _)| {
             self.switch.has(&partition.topic)
                 && context.destination.leaders().partition(partition).is_some()
@@ -523,8 +532,9 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
-    /// Removes the write fence from the topics that are still mirrored. A stopped topic is writable
-    /// on the destination, so its fence stays. Otherwise both clusters would accept writes.
+    /// Removes the write fence of an aborted switch from the topics that are still mirrored. A
+    /// topic that has failed over in the meantime is writable on the destination, so its fence
+    /// stays. Otherwise both clusters would accept writes.
     async fn lift_fence(&mut self) {
         let switcher = self.switcher;
         let context = switcher.context();

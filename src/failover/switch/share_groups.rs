@@ -25,7 +25,8 @@ type ProgressByGroup = BTreeMap<Arc<str>, GroupProgress>;
 impl Switcher {
     /// The warning for a switch of these sorted topics. `None` if no record would be redelivered.
     pub(super) async fn share_group_warning(&self, topics: &[Arc<str>]) -> Option<String> {
-        // Another warning names the groups that are not copied.
+        // If offset sync is off, there is nothing to count. The `losses` module warns about groups
+        // that are not synced.
         self.groups.as_ref()?;
 
         let names = BySide {
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warning_counts_the_switched_topics_of_each_group() {
+    fn the_redelivery_warning_counts_only_records_in_the_switched_topics() {
         let topics = ["jobs".into()];
         let done = repeating(&[("jobs", Some(0)), ("other", Some(9)), ("other", None)]);
         let mut groups = ProgressByGroup::from([("done".into(), done)]);

@@ -15,8 +15,9 @@ use truemirror_wire::reason_text;
 
 /// Rejects a topic that is not being mirrored.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
-    // While a mirror claims a new topic, its record says STOPPED although no operator has stopped
-    // it.
+    // Before a mirror starts on a new topic, it stores a *claim* to check that the reverse mirror
+    // does not have the topic. Until then the stored state says STOPPED, although no operator has
+    // stopped the topic.
     if record.is_copied() || record.claim.is_some() {
         return Ok(());
     }
@@ -38,8 +39,9 @@ pub(super) enum CopyState {
     Mirroring,
 }
 
-/// The error is the event for the switch: a blocker if the partition will not be MIRRORING soon,
-/// and a wait if it is about to be.
+/// Checks that a partition is ready for the switch. The error is `Event::Blocker`, which aborts the
+/// switch, if the partition will not be MIRRORING soon. It is `Event::Waiting` if the partition is
+/// about to be.
 pub(super) fn check_partition(
     partition: &TopicPartition,
     value: &PartitionValue,
@@ -65,7 +67,8 @@ pub(super) fn check_partition(
     }
 }
 
-/// Whether clients can write to the topics of a switch whose stop is recorded.
+/// Whether clients can write to the destination topics, after a switch has begun to stop their
+/// mirroring.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Writability {
     Writable,
@@ -76,7 +79,8 @@ pub(super) enum Writability {
 }
 
 impl Writability {
-    /// `unstopped` is the first partition of these topics that is not STOPPED.
+    /// Decides from the stored states (`records`) of the switch's topics. `unstopped` is the first
+    /// partition of these topics that is not STOPPED.
     pub(super) fn of(
         records: &[(&Arc<str>, TopicValue)],
         unstopped: Option<(TopicPartition, PartitionState)>,
@@ -150,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_needs_every_partition_mirroring_and_without_fillers() {
+    fn a_switch_needs_every_partition_mirroring_and_free_of_visible_placeholder_records() {
         use PartitionState::{Failed, LogTruncation, Mirroring, Paused, Unknown};
 
         let record = topic(DesiredState::Mirroring);

@@ -7,10 +7,11 @@ use truemirror_coordinator::Unavailable;
 use truemirror_sync::access::acl_error::AclError;
 use truemirror_sync::jobs::RoundError;
 
-/// Each message is complete, with its cause and its remedy.
+/// Why a write fence could not be set or removed. Each message is complete, with its cause and its
+/// remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteFenceError {
-    /// Only an authorizer applies ACLs.
+    /// The source has no authorizer, so it would not enforce an ACL.
     #[error(
         "the active cluster has no authorizer (authorizer.class.name) and cannot deny writes: \
          stop the producers, and switch without --fence"
@@ -55,7 +56,8 @@ pub enum WriteFenceError {
     )]
     NotMirrored { topics: Vec<Arc<str>> },
 
-    /// truemirror changes ACLs only at the cluster that it knows as the mirror's source.
+    /// The source's cluster ID has not been confirmed. truemirror changes ACLs only on the cluster
+    /// that it knows as the mirror's source.
     #[error("{cluster} has not responded yet, or is not the cluster that was mirrored")]
     UnconfirmedSource { cluster: String },
 

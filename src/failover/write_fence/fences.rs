@@ -11,7 +11,8 @@ use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::{FenceState, is_taking_over};
 
-/// The records of topics in the source's state topic. They belong to mirrors into the source.
+/// The topic entries in truemirror's state topic on the source. They belong to mirrors that write
+/// to the source, such as the reverse mirror.
 pub(super) type UpstreamRecords = Vec<(Arc<str>, TopicValue)>;
 
 #[derive(Debug)]
@@ -59,7 +60,8 @@ impl Fences {
         self.by_topic.contains_key(topic)
     }
 
-    /// True if the ACL of this topic is the mirror's own, so that no other mirror removes it.
+    /// Returns true if the topic has a fence that the reverse mirror has not taken over. This
+    /// mirror is then the only one that removes its ACL.
     pub(super) fn owns(&self, topic: &str) -> bool {
         let fence = self.by_topic.get(topic);
         fence.is_some_and(|fence| fence.state != FenceState::Taken)
@@ -79,8 +81,8 @@ impl Fences {
     }
 }
 
-/// True if the mirror of this record has stopped the topic, and has yet to remove its ACL that
-/// denies Write to all users.
+/// Returns true if the mirror that this state record belongs to has stopped mirroring the topic,
+/// and has yet to remove its ACL that denies Write to all users.
 pub(super) fn will_remove_denial(record: &TopicValue) -> bool {
     record.desired == DesiredState::Stopped && (record.write_denied || is_taking_over(record))
 }
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_stays_during_its_switch_and_after_the_topic_is_stopped() {
+    fn a_write_fence_stays_during_its_switch_and_after_mirroring_has_stopped() {
         use FenceState::{Abandoned, Standing, Switching, Taken};
         use SwitchStep::{Done, GivenUp, GivingUp, Records};
 
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unfinished_stop_will_remove_the_deny_acl_for_all_users() {
+    fn a_mirror_is_about_to_remove_the_deny_acl_for_all_users_only_while_stopping_the_topic() {
         let cases = [
             (Stopped, true, None, true),
             (Stopped, false, Some("User:*"), true),

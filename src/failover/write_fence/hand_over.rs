@@ -16,7 +16,8 @@ use super::WriteFence;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl WriteFence {
-    /// The warning of a switch whose fence on these topics is in force.
+    /// Returns the warning for a real switch, whose fence on these topics is in force. There is
+    /// none if the fence does not apply to truemirror, which shows that it is a superuser.
     pub(crate) async fn hand_over_warning(&self, topics: &[Arc<str>]) -> Option<String> {
         let warning = self.hand_over_forecast(topics).await?;
 
@@ -25,7 +26,8 @@ impl WriteFence {
         (!is_superuser).then_some(warning)
     }
 
-    /// The warning of a dry run. Only a fence that is in force reveals a superuser.
+    /// Returns the warning for a dry run. Without a fence in force, truemirror cannot test whether
+    /// it is a superuser, so the warning is worded as a condition.
     pub(crate) async fn hand_over_forecast(&self, topics: &[Arc<str>]) -> Option<String> {
         self.context.states.pairing(&self.context.mirror)?;
 

@@ -1,10 +1,11 @@
 //! The write fence of `switch --fence`: an ACL that denies Write on the source topics to everyone
-//! except superusers. This code never touches an ACL that the mirror did not create, or that
-//! another mirror has taken over (`sync/topics/hand_over.rs`).
+//! except superusers. This code never touches an ACL that the mirror did not create, or that the
+//! reverse mirror has *taken over*, and now manages (`sync/topics/hand_over.rs`).
 //!
-//! The fence is recorded in the state topic before its ACL is created, and until after the ACL is
-//! removed, so a crash never leaves an unknown ACL. A job on the mirror's coordinator removes
-//! fences that no switch needs, and warns about those that stay.
+//! A fence is noted in the topic's *state record*, in truemirror's state topic, before its ACL is
+//! created and until after the ACL is removed. So a crash never leaves an unknown ACL. A job in the
+//! process that coordinates the mirror removes fences that no switch needs, and warns about those
+//! that stay.
 
 mod error;
 mod fences;
@@ -43,7 +44,9 @@ const ROUND_PAUSE: Duration = Duration::from_secs(2);
 /// The IDs of the fences for which a warning has been logged.
 #[derive(Debug, Default)]
 struct WarnedFences {
+    /// Fences that stay because their topics have moved to the destination.
     standing: BTreeSet<i64>,
+    /// Fences that are no longer needed, but could not be removed.
     abandoned: BTreeSet<i64>,
 }
 
@@ -51,14 +54,15 @@ struct WarnedFences {
 #[derive(Clone, Debug)]
 pub struct WriteFence {
     context: MirrorContext,
+    /// truemirror's state topic on the source, in which the reverse mirror keeps its state records.
     upstream: Upstream,
-    /// Held while fences are set or removed: the job must not drop the record of an ACL that is
-    /// about to be created.
+    /// Locked while fences are set or removed. Otherwise the background job could find a fence
+    /// without an ACL, and drop it from the state record just before the ACL is created.
     changing: Arc<Mutex<()>>,
 }
 
 impl WriteFence {
-    /// Sends no request yet.
+    /// Creates the handle, without sending a request.
     pub fn new(context: MirrorContext, upstream: Upstream) -> Self {
         Self {
             context,
@@ -106,14 +110,15 @@ impl WriteFence {
         Ok(cluster.cluster_authorized_operations)
     }
 
-    /// Rejects a topic that a mirror into the source has stopped, and whose read-only ACL it is
-    /// about to remove. That ACL is identical to a write fence, so `set` would rely on it.
+    /// Rejects a topic that an earlier switch or failover has just moved to the source, if the
+    /// mirror of that direction is about to remove its read-only ACL. That ACL is identical to a
+    /// write fence, so `set` would rely on it, and the fence would then disappear.
     async fn check_earlier_stops(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         if self.stopping_upstream(topics).is_empty() {
             return Ok(());
         }
 
-        // The view of the source's state topic can be old.
+        // Our copy of the source's state topic can be stale, so update it before rejecting.
         self.upstream.catch_up(&self.context.source).await;
         let stopping = self.stopping_upstream(topics);
         if !stopping.is_empty() {
@@ -146,7 +151,7 @@ impl WriteFence {
         unfenced.retain(|topic| !existing.contains(&read_only::rule(topic)));
 
         // The ID is new, because the reverse mirror may have taken over an earlier fence of the
-        // topic. Its lowest bit is set, because 0 in a record means no fence.
+        // topic. Its lowest bit is set, because 0 in a state record means no fence.
         let id = random::<i64>() | 1;
         let recorded = self.record(&unfenced, &FenceChange::Set(id)).await?;
         let mut unrecorded = unfenced;
@@ -170,20 +175,20 @@ impl WriteFence {
         Ok(())
     }
 
-    /// Removes the mirror's ACLs of these topics, and then their records. May be repeated. After an
-    /// error the job retries.
+    /// Removes the mirror's fence ACLs from these topics, and then the fences from their state
+    /// records. Idempotent. After an error the background job retries.
     pub(crate) async fn lift(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         let _changing = self.changing.lock().await;
         self.remove(topics).await
     }
 
-    /// The caller holds the lock `changing`.
+    /// Does the work of `lift`. The caller holds the lock `changing`.
     async fn remove(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         if topics.is_empty() {
             return Ok(());
         }
 
-        // An ACL without a record is an administrator's.
+        // An ACL that no state record mentions is an administrator's, and stays.
         let fences = self.current_fences().await?;
         let mut recorded = topics.to_vec();
         recorded.retain(|topic| fences.has(topic));
@@ -211,8 +216,9 @@ impl WriteFence {
         self.forget(&recorded).await
     }
 
-    /// Leaves out the topics whose fence a mirror into the source has taken over. Such a mirror
-    /// records this before it touches the ACL, so its state topic is read to the end first.
+    /// Returns `topics` without those whose fence the reverse mirror has taken over. That mirror
+    /// notes this in the source's state topic before it touches the ACL, so that topic is read to
+    /// the end first.
     async fn still_owned(
         &self,
         mut topics: Vec<Arc<str>>,
@@ -260,7 +266,7 @@ impl WriteFence {
         )
     }
 
-    /// Looks after the recorded fences until the mirror stops.
+    /// Runs the background job that calls `tidy_up`, until the mirror shuts down.
     #[truemirror_host::boxed]
     pub async fn run(self) {
         let job = FenceJob {
@@ -270,8 +276,8 @@ impl WriteFence {
         repeat(&self.context, job).await;
     }
 
-    /// Warns about the fences that stay, removes those that no switch needs, and drops the records
-    /// of those that are gone.
+    /// Warns about the fences that stay, removes those that no switch needs, and drops those that
+    /// are gone from the state records.
     async fn tidy_up(&self, warned: &mut WarnedFences) -> Result<(), WriteFenceError> {
         let _changing = self.changing.lock().await;
         let mirror = &self.context.mirror;
@@ -284,7 +290,8 @@ impl WriteFence {
         }
         warned.standing = standing_ids;
 
-        // The mirror that has taken a fence over has a record of its own, and removes the ACL.
+        // A mirror that has taken a fence over has it in its own state record, and will remove the
+        // ACL. So this mirror can forget it.
         self.forget(&fences.topics(FenceState::Taken)).await?;
 
         let abandoned = fences.topics(FenceState::Abandoned);
@@ -299,7 +306,7 @@ impl WriteFence {
         self.forget_removed(standing).await
     }
 
-    /// Drops the records of fences that an operator has removed.
+    /// Drops the fences whose ACL an operator has removed from the state records.
     async fn forget_removed(&self, mut topics: Vec<Arc<str>>) -> Result<(), WriteFenceError> {
         if topics.is_empty() {
             return Ok(());
@@ -326,7 +333,8 @@ impl WriteFence {
                  forgotten producer can write there again. {KEEP_FENCE}",
                 in_words(&removed)
             );
-            // Without a pair, the removal is the last step of a migration.
+            // Store the removal only if there is a reverse mirror. Without one, this is a
+            // migration, and removing the fence is its normal last step.
             if states.pairing(mirror).is_some() {
                 states
                     .set_notes(mirror, removed.clone(), Note::FenceRemoved)
@@ -336,8 +344,9 @@ impl WriteFence {
         self.forget(&removed).await
     }
 
-    /// False while the other site of a pair may have taken over a fence in a record that this
-    /// process has not read yet, such as right after startup. The next round checks again.
+    /// Returns false if the reverse mirror may have taken over a fence, and this process has not
+    /// yet read that from the source's state topic, such as right after startup. The job's next
+    /// round checks again.
     async fn knows_records_of_pair(&self) -> bool {
         let context = &self.context;
         let pairing = context.states.pairing(&context.mirror);
@@ -373,15 +382,16 @@ impl WriteFence {
         model.map(ReadModel::topics_of_all).unwrap_or_default()
     }
 
-    /// The fences in the read model, which can lag.
+    /// Returns the fences in this process's in-memory copy of the state topic, which can lag.
     fn fences_in_model(&self) -> Fences {
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
         self.fences_of(model.mirror(mirror), model.all_topics(mirror))
     }
 
-    /// The fences in the coordinator's own records. The call fails in every other process, so its
-    /// success also shows that this process may change them.
+    /// Returns the fences in the up-to-date state records, which only the process that coordinates
+    /// the mirror has. The call fails in every other process, so its success also shows that this
+    /// process may change them.
     async fn current_fences(&self) -> Result<Fences, WriteFenceError> {
         let MirrorContext { states, mirror, .. } = &self.context;
         let (mirror_record, topic_records) = states.records_here(mirror).await?;
@@ -393,7 +403,7 @@ impl WriteFence {
         mirror: Option<MirrorValue>,
         topics: BTreeMap<Arc<str>, TopicValue>,
     ) -> Fences {
-        // Most mirrors have no fence, and need no copy of the source's records.
+        // Most mirrors have no fence. For them, avoid copying the source's state records.
         let has_fence = |record: &TopicValue| record.write_fences.at_source.is_some();
         if !topics.values().any(has_fence) {
             return Fences::default();
@@ -408,7 +418,8 @@ impl WriteFence {
         Ok(())
     }
 
-    /// Makes the same change to the records of these topics, and returns the new records.
+    /// Makes the same change to the state records of these topics, and returns the new state
+    /// records.
     async fn record(
         &self,
         topics: &[Arc<str>],

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_gone_if_it_is_missing_twice_or_has_a_new_id() {
+    fn a_topic_is_gone_if_two_metadata_responses_lack_it_or_it_has_a_new_id() {
         let none = TopicId([0; 16]);
         let one = TopicId([1; 16]);
         let two = TopicId([2; 16]);

@@ -47,7 +47,7 @@ pub fn next_step(source: i32, destination: Option<i32>) -> TopicAction {
 /// Settings for new destination topics.
 #[derive(Clone, Copy)]
 pub struct Policy<'a> {
-    /// Keys to leave out.
+    /// Returns true for the config keys that are not copied from the source.
     pub config_exclude: &'a dyn Fn(&str) -> bool,
     /// Replicas of each partition; -1: the destination's default.
     pub replication_factor: i16,
@@ -72,9 +72,10 @@ pub struct Creation {
     pub configs: Values,
 }
 
-/// Describes a new destination topic: the [synced](is_copied) configs of the source, and those of
-/// truemirror's overrides that all broker versions know. The other overrides are set later, before
-/// mirroring begins.
+/// Describes a new destination topic. It gets the [synced](is_copied) configs of the source.
+/// truemirror also overrides some configs while it mirrors a topic, for example with unlimited
+/// retention. The overrides that all broker versions know are set at creation, and the others
+/// later, before mirroring begins.
 pub fn creation(partitions: i32, source: &SourceConfigs, policy: Policy<'_>) -> Creation {
     let mut configs: Values = source
         .own

@@ -15,8 +15,9 @@ const NEVER_MIRRORED: [&str; 6] = [
     JOURNAL_TOPIC,
 ];
 
-/// False for internal topics, rescue topics and the topics of drills. `is_internal` comes from the
-/// source's metadata.
+/// Returns false for internal topics, for rescue topics (where truemirror saves diverged records)
+/// and for the temporary topics of `truemirror drill`. `is_internal` comes from the source's
+/// metadata.
 pub fn may_be_mirrored(topic: &str, is_internal: bool) -> bool {
     !is_internal
         && !NEVER_MIRRORED.contains(&topic)
@@ -54,8 +55,8 @@ pub fn refused_for(mirror: &str) -> String {
     )
 }
 
-/// Why a destination topic is rejected when another mirror has stopped it: clients may be using it
-/// now.
+/// Returns the message that rejects a destination topic which the mirror `stopped_by` has stopped
+/// mirroring. That made the topic writable, so clients may be using it now.
 pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> String {
     format!(
         "mirror {stopped_by} has stopped this topic, and clients can use it now; exclude it here \

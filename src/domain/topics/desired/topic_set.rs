@@ -19,13 +19,16 @@ use crate::types::{BrokerId, TopicId, TopicPartition};
 pub struct TopicSet {
     /// By name.
     pub topics: BTreeMap<Arc<str>, TopicEntry>,
-    /// False until the topics were listed once. Until then a missing topic means nothing.
+    /// False until the source's topics have been listed for the first time. Until then, a topic may
+    /// be mirrored although it is missing in `topics`.
     pub known: bool,
-    /// By destination broker: a sample of the partitions that it leads and that other producers may
-    /// write to.
+    /// For each destination broker, a sample of the partitions that it leads and that other
+    /// producers may write to. The data path watches them, and slows down its catch-up if they
+    /// grow.
     pub others: BTreeMap<BrokerId, Vec<TopicPartition>>,
-    /// Topics that were stopped, and have not been listed since they were started again. A failback
-    /// may have changed their IDs, partitions and history.
+    /// Topics whose mirroring was stopped and started again, and whose metadata has not been
+    /// fetched since. In between, a failback may have changed their IDs, their partitions and the
+    /// records that both clusters share, so their entries in `topics` cannot be trusted.
     pub outdated: BTreeSet<Arc<str>>,
 }
 
@@ -58,16 +61,19 @@ pub struct TopicEntry {
     pub destination_topic_id: TopicId,
     /// The progress of its preparation.
     pub gate: TopicGate,
-    /// By partition: the records that both logs have from an earlier copy.
+    /// For each partition, the records that both clusters are known to have, because one log was
+    /// mirrored from the other earlier.
     pub shared: Vec<CommonRecords>,
     /// New source partitions whose creation the destination rejects.
     pub refused: Option<RefusedPartitions>,
-    /// By partition: the state epoch at which the topic failed permanently.
+    /// For each partition, the epoch (version) that its stored state had when the topic failed
+    /// permanently.
     pub failed_at: Vec<i32>,
 }
 
 impl TopicEntry {
-    /// True if an operator has recovered the partition after the topic failed permanently.
+    /// Returns true if an operator has recovered the partition after the topic failed permanently.
+    /// `value` is the partition's current stored state.
     pub fn is_recovered(&self, partition: i32, value: &PartitionValue) -> bool {
         let index = usize::try_from(partition).ok();
         let failed_at = index.and_then(|index| self.failed_at.get(index));
@@ -76,7 +82,8 @@ impl TopicEntry {
             && failed_at.is_some_and(|epoch| value.state_epoch > *epoch)
     }
 
-    /// The records that both logs of a partition have from an earlier copy.
+    /// Returns the records of a partition that both clusters are known to have from earlier
+    /// mirroring.
     pub fn shared(&self, partition: i32) -> CommonRecords {
         let index = usize::try_from(partition).ok();
         let records = index.and_then(|index| self.shared.get(index));
@@ -84,8 +91,8 @@ impl TopicEntry {
     }
 }
 
-/// Partitions that only the source has. No process owns them, so the mirror's coordinator shows
-/// them as FAILED.
+/// Partitions that only the source has. No truemirror process mirrors them and could report their
+/// state, so the process that coordinates the mirror shows them as FAILED.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedPartitions {
     /// Their indexes.

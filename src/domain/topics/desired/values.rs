@@ -29,7 +29,9 @@ pub(super) const TIMESTAMP_LIMITS: [&str; 3] = [
 
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
-/// True for a config that truemirror syncs, unless it overrides that config while mirroring.
+/// Returns true for a config that truemirror syncs from the source. While a topic is mirrored,
+/// truemirror's own override, such as unlimited retention, can still take the place of the synced
+/// value.
 pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
     !never_copied(key) && !TIMESTAMP_LIMITS.contains(&key) && !config_exclude(key)
 }
@@ -55,7 +57,8 @@ pub fn timestamp_limits(effective: &Values) -> Values {
 
     // Kafka 3.6 to 3.9 use the old key for each of the new ones that is unlimited.
     let in_force = |limit: Option<i64>| limit.filter(|ms| *ms != i64::MAX).or(difference).or(limit);
-    // The old key has one limit for both directions. The wider one rejects no further record.
+    // The old key has one limit for both past and future timestamps. It gets the wider of the two
+    // new limits, so that it rejects no record that they accept.
     let limits = [
         in_force(before),
         in_force(after),
