@@ -1,8 +1,9 @@
 //! Keeps mirrors that write to the same destination cluster from undoing each other's changes.
 //!
-//! Unlike topics, ACLs, quotas and group configs get no per-mirror prefix, so several mirrors can
-//! need the same one. Each mirror records those it needs in the state topic: its *claims*. These
-//! functions adjust one mirror's changes to the claims of the others.
+//! Topic names can get a different prefix for each mirror, but ACLs, quotas and group configs
+//! cannot, so several mirrors can need the same one. Each mirror stores the list of those it needs
+//! in the internal state topic: its *claims*. These functions adjust one mirror's changes to the
+//! claims of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use crate::access::acls::{AclChanges, AclRule};
 use crate::access::quotas::{QuotaEntity, QuotaValue, Quotas};
 use crate::topics::desired::{ConfigChange, Values};
 
-/// The ACLs that the other mirrors have recorded.
+/// The ACLs that the other mirrors claim.
 #[derive(Clone, Debug, Default)]
 pub struct AclClaims {
     /// Claimed by running mirrors, which remove an ACL when their source revokes it.
     pub following: BTreeSet<AclRule>,
-    /// Claimed by mirrors that have stopped all topics. Their clients have moved, and need the
-    /// ACLs.
+    /// Claimed by mirrors that have stopped mirroring all their topics. Their clients have moved to
+    /// the destination, and need the ACLs there.
     pub failed_over: BTreeSet<AclRule>,
 }
 
@@ -27,7 +28,8 @@ impl AclClaims {
     }
 
     /// Decides which of the `existing` ACLs this mirror claims too, and which claims it drops.
-    /// These are ACLs that the mirror needs and the destination already has.
+    /// `existing` are the ACLs that the mirror needs and the destination already has, and `owned`
+    /// are its current claims.
     pub fn join<'r>(
         &self,
         existing: impl IntoIterator<Item = &'r AclRule>,
@@ -37,7 +39,8 @@ impl AclClaims {
         for rule in existing {
             if self.failed_over.contains(rule) {
                 // The ACL must survive even if the failed-over mirror is deleted along with its
-                // claims. No mirror removes an ACL that it has not claimed.
+                // claims. So this mirror drops its own claim, because no mirror removes an ACL that
+                // it has not claimed.
                 if owned.contains(rule) {
                     changes.forget.insert(rule.clone());
                 }
@@ -48,7 +51,7 @@ impl AclClaims {
     }
 }
 
-/// The keys of group configs that the mirrors from other sources have recorded, by group.
+/// The keys of group configs that the mirrors from other sources claim, by group.
 #[derive(Clone, Debug, Default)]
 pub struct GroupConfigClaims {
     pub all: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_claims_acls_of_running_mirrors_but_not_of_failed_over_ones() {
+    fn a_mirror_co_owns_acls_of_running_mirrors_but_not_those_of_failed_over_ones() {
         let claims = AclClaims {
             following: rules(&["new", "shared", "switched"]),
             failed_over: rules(&["switched", "switched-earlier"]),

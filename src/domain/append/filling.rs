@@ -1,11 +1,13 @@
-//! Fills a hole, a range of offsets with no records at the source, with control batches (*fillers*)
-//! so that later records keep their offsets. The machine first waits a quiet period for late
-//! requests. It then writes one filler with a bumped producer epoch (the *fence*), and then the
-//! remaining fillers.
+//! The part of `AppendMachine` that fills a hole, a range of offsets with no records at the source.
+//! It writes control batches (*fillers*) to the destination, so that later records keep their
+//! offsets. The machine first waits a quiet period, in which abandoned requests may still arrive.
+//! It then writes one filler with a bumped producer epoch (the *fence*), and then the remaining
+//! fillers. The machine does no I/O: it returns each `Effect` to its caller, the driver.
 //!
 //! Control batches have no sequence number, so the broker cannot reject a late or duplicate one.
-//! That is why only the owner of a partition writes fillers, no other request for the partition is
-//! in flight meanwhile, and the result is read back from the log.
+//! That is why only the process that is assigned a partition writes fillers, no other request for
+//! the partition is in flight meanwhile, and the result is read back from the log. After any
+//! unexpected result the machine *resumes*: it rereads the log end and compares both logs.
 //!
 //! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So
 //! fillers wait until the log before them is replicated. Either the response to a batch with
@@ -18,8 +20,8 @@ use super::{
     ResumeCause, Sequence,
 };
 
-/// The last producer epoch. Epochs are int16 and rise by one for each fence; before they run out,
-/// the partition takes another producer id.
+/// The highest producer epoch that is used. Epochs are int16 and rise by one for each fence. At
+/// this value the partition changes to another producer id, before the epochs run out.
 const LAST_PRODUCER_EPOCH: i16 = 32_000;
 
 /// Fillers in one request. A broker needs about 0.2 s for this many.
@@ -27,24 +29,25 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FillStep {
-    /// Checks that the log ends at the cursor, once before and once after the quiet period. The
-    /// second check also waits for the followers.
+    /// Checks that the log ends at the cursor (the next offset to write), once before and once
+    /// after the quiet period. The second check also waits for the followers.
     Checking { after_quiet_period: bool },
     /// Waits out the quiet period, during which late requests may arrive.
     QuietPeriod,
     /// Fillers are in flight; `fence` is true for the one with the raised epoch.
     Sent { fence: bool },
-    /// Overlapped fillers are in flight, and the driver reads the log end until it shows them.
+    /// Fillers are in flight that were sent without waiting for replication (see `overlap.rs`). The
+    /// driver reads the log end until it shows them.
     Overlapped,
     /// Reads the log end to count the applied fillers.
     Counting { sent: i64, fence: bool },
 }
 
 impl AppendMachine {
-    /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of a
-    /// partition may call this. Returns `None` if a batch is in flight, or the machine is not
-    /// ready. Once it has written a fence, the machine reads the log first only if `must_check` is
-    /// set, or if the last batch may not be replicated.
+    /// Fills the hole from the cursor up to `hole_end` with control batches. Only the process that
+    /// is assigned the partition may call this. Returns `Effect::None` if a batch is in flight, or
+    /// the machine is not ready. Once it has written a fence, the machine reads the log first only
+    /// if `must_check` is set, or if the last batch may not be replicated.
     pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
         if self.phase != AppendPhase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor
         {
@@ -65,9 +68,9 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// Fills one offset with the next producer epoch, even if this run has already written a fence.
-    /// The broker then rejects everything that was sent before. Returns `None` in the same cases as
-    /// [`AppendMachine::fill`].
+    /// Fills one offset with the next producer epoch, even if the machine has already written a
+    /// fence since it last resumed. The broker then rejects everything that was sent before.
+    /// Returns `Effect::None` in the same cases as [`AppendMachine::fill`].
     pub fn fence(&mut self) -> Effect {
         self.has_fenced = false;
         self.fill(self.cursor.saturating_add(1), true)
@@ -102,15 +105,15 @@ impl AppendMachine {
         self.filled_up_to(end_offset, end_offset, false)
     }
 
-    /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as
-    /// acknowledged, even if there are none.
+    /// Stops filling the current hole before its end. The fillers in flight are still counted. The
+    /// machine then reports the offset it has reached as acknowledged, even if it wrote no filler.
     pub fn end_fill(&mut self) {
         if let AppendPhase::Filling { ends_early, .. } = &mut self.phase {
             *ends_early = true;
         }
     }
 
-    /// The response to [`Effect::SendFillers`].
+    /// Handles the response to [`Effect::SendFillers`].
     pub fn filled(&mut self, response: FillResponse) -> Effect {
         let AppendPhase::Filling {
             hole_end,
@@ -128,8 +131,9 @@ impl AppendMachine {
                 } else {
                     self.filler_count(hole_end)
                 };
-                // With a single filler after the fence, a success cannot hide a rejection, so there
-                // is no need to read the log.
+                // The broker returns one result for all fillers of a request, so a success can hide
+                // that some were rejected. That cannot happen with a single filler, so the log need
+                // not be read, unless that filler was the fence.
                 if sent == 1 && !fence {
                     self.replicated_end = self.cursor.saturating_add(1);
                     return self.filled_up_to(self.replicated_end, hole_end, ends_early);
@@ -175,7 +179,8 @@ impl AppendMachine {
         self.wait(pause)
     }
 
-    /// The log must be replicated up to the cursor, which also ends an overlap.
+    /// Sends the next fillers. The log must already be replicated up to the cursor, so this also
+    /// clears `overlap`, which tracks requests that did not wait for replication.
     fn send_fillers(&mut self, hole_end: i64) -> Effect {
         self.overlap = None;
         self.phase = AppendPhase::Filling {
@@ -189,9 +194,9 @@ impl AppendMachine {
         }
     }
 
-    /// Sends one filler with the next producer epoch. The broker then rejects all earlier requests.
-    /// None of them is needed: the log was just seen to end at the cursor, and later records are
-    /// sent with the new epoch.
+    /// Sends one filler with the next producer epoch. The broker then rejects all earlier requests
+    /// that are still on their way. That loses nothing: the log was just seen to end at the cursor,
+    /// and later records are sent with the new epoch.
     fn send_fence(&mut self, hole_end: i64, ends_early: bool) -> Effect {
         if self.epoch.0 >= LAST_PRODUCER_EPOCH {
             return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
@@ -209,7 +214,8 @@ impl AppendMachine {
         }
     }
 
-    /// The log has fillers up to `end_offset`: sends the next ones, or ends the filling.
+    /// Called when the log has fillers up to `end_offset`. Sends the next ones, or ends the
+    /// filling.
     pub(super) fn filled_up_to(
         &mut self,
         end_offset: i64,
@@ -273,13 +279,14 @@ impl AppendMachine {
             } => self.send_fence(hole_end, ends_early),
 
             // If the log is shorter than expected, the broker rejected some fillers. If it is
-            // longer, a late request has arrived. The comparison shows whether the log still
-            // matches the source.
+            // longer, a late request has arrived. Resuming compares the log with the source, which
+            // shows whether they still match.
             FillStep::Counting { sent, .. } if log_end != self.cursor.saturating_add(sent) => {
                 self.resume_after_fill()
             }
-            // A success can hide that some fillers are not replicated. No sequence would show their
-            // loss.
+            // The response can report success although some fillers are not replicated. If an
+            // election removed them, the broker would still accept the next batch, because fillers
+            // use no sequence numbers.
             FillStep::Counting { .. } if end.high_watermark < log_end => self.resume_after_fill(),
             FillStep::Counting { fence, .. } => {
                 self.replicated_end = log_end;

@@ -3,10 +3,11 @@
 //! producer's sequence numbers: *append these bytes only if the log ends where I think it does*. It
 //! does no I/O, reads no clock and holds no record data.
 //!
-//! The driver calls a method for each event and carries out the returned [`Effect`]. After any
-//! unexpected outcome the machine *resumes*: it rereads the producer state and the log end from the
-//! leader, one effect at a time. Once it is ready, effects are only reports, and the driver offers
-//! batches. Offsets with no record at the source (*holes*) are filled with control batches.
+//! The caller (the *driver*) calls a method for each event and carries out the returned [`Effect`].
+//! After any unexpected outcome the machine *resumes*: it rereads the producer state and the log
+//! end from the leader, one effect at a time. Once it is ready, the driver offers batches, and the
+//! effects only report progress. Offsets with no record at the source (*holes*) are filled with
+//! control batches (*fillers*).
 //!
 //! ```text
 //!            start / resume                            admits + append
@@ -88,7 +89,7 @@ enum AppendPhase {
     Idle,
     /// An append had an unexpected outcome, and the remaining responses are awaited.
     Draining,
-    /// A pause before the next attempt.
+    /// Backing off before the next attempt to resume.
     Pausing,
     /// Reads the leader epoch and the log end. If earlier requests may still arrive, the log end
     /// must first stop moving.
@@ -104,7 +105,7 @@ enum AppendPhase {
         leader_epoch: LeaderEpoch,
         entry: Option<ProducerEntry>,
     },
-    /// Both logs are being compared.
+    /// The destination's log is being compared with the source's.
     Comparing {
         entry: Option<ProducerEntry>,
         end: i64,
@@ -127,11 +128,12 @@ struct InFlight {
     acknowledged: bool,
 }
 
-/// A series of requests that do not wait for the followers.
+/// A series of requests around fillers that are sent without waiting for replication, all under one
+/// leader epoch. See `overlap.rs`.
 #[derive(Clone, Copy, Debug)]
 struct Overlap {
     leader_epoch: LeaderEpoch,
-    /// The next request waits until the log is replicated.
+    /// True once the series must end: the next request waits until the log is replicated.
     is_closed: bool,
 }
 
@@ -144,7 +146,8 @@ pub struct AppendMachine {
     phase: AppendPhase,
     /// Why the machine last left `Ready`.
     cause: ResumeCause,
-    /// Since the last `Ready`, requests may have been abandoned that can still reach the broker.
+    /// True if requests may have been abandoned since the last `Ready`, and can still reach the
+    /// broker.
     may_have_late_requests: bool,
     /// Attempts to resume since the last successful append.
     attempts: u32,
@@ -152,29 +155,32 @@ pub struct AppendMachine {
     next_sequence: Sequence,
     /// The broker has an entry for our producer id.
     broker_knows_producer: bool,
-    /// Since the last resume, a batch or a fence had the expected outcome, so the sequence belongs
-    /// to the offset.
+    /// True if a batch or a fence (a filler with a bumped epoch) had the expected outcome since the
+    /// last resume. That proves that `next_sequence` matches the offset at `cursor`.
     is_sequence_confirmed: bool,
     /// The largest record timestamp of the last batch sent, capped at the current time. The broker
     /// expires the producer based on it.
     last_timestamp: i64,
     /// A control batch with the current epoch was written since the last resume.
     has_fenced: bool,
+    /// The next offset to write, after the batches in flight.
     cursor: i64,
     acknowledged_end: i64,
-    /// No election can remove the offsets below it.
+    /// The log is replicated below this offset, so no election can remove those offsets.
     replicated_end: i64,
-    /// The log may have no batch of ours below this offset.
+    /// Only batches from this offset on are known to be ours and still in the log. It is the log
+    /// end at the last resume, or the new log start offset after the whole log was deleted.
     own_from: i64,
     in_flight: VecDeque<InFlight>,
-    /// The number of waits so far.
+    /// The number of `Effect::Wait`s so far, which is also the id of the latest one.
     waits: u64,
     /// A rejection that is reported once the remaining responses have arrived.
     refused: Option<AppendFailure>,
     /// The end of the last merged batch that was rejected. Batches below it are not merged again.
     no_merge_below: i64,
     overlap: Option<Overlap>,
-    /// The end of an overlapped request that is not yet known to have landed at its offsets.
+    /// The end offset of a request in an `Overlap` that is not yet known to have landed at the
+    /// right offsets.
     unconfirmed_end: Option<i64>,
     batches_since_hole: usize,
 }
@@ -235,7 +241,8 @@ impl AppendMachine {
         (self.phase == AppendPhase::Ready).then_some(self.cursor)
     }
 
-    /// Like [`AppendMachine::cursor`], but also while the machine fills a hole or checks the log.
+    /// Like [`AppendMachine::cursor`], but also returns the offset while the machine fills a hole
+    /// or checks the log.
     #[doc(hidden)]
     pub fn position(&self) -> Option<i64> {
         self.is_positioned().then_some(self.cursor)
@@ -351,8 +358,8 @@ impl AppendMachine {
 
         if self.is_old(self.last_timestamp, now_ms) {
             self.is_sequence_confirmed = false;
-            // The batch that follows an old one is sent alone in any case. So an old batch need not
-            // be replicated before the response.
+            // The next batch after one with old timestamps is sent alone in any case. So if this
+            // batch is old too, it need not use acks=all, and the producer stays marked as known.
             self.broker_knows_producer &= self.is_old(batch.max_timestamp, now_ms);
         }
 
@@ -388,13 +395,13 @@ impl AppendMachine {
         })
     }
 
-    /// Call this before DeleteRecords advances the log start offset. Returns the offset for the
-    /// request: `new_start`, or less if a replicated batch must remain before the batches above the
-    /// high watermark.
+    /// Call this before DeleteRecords advances the log start offset. Returns the offset to delete
+    /// up to. That is `new_start`, or less if needed to keep a replicated batch before the batches
+    /// above the high watermark.
     #[doc(hidden)]
     pub fn raise_start(&mut self, new_start: i64, high_watermark: i64) -> i64 {
-        // The replicated batch below the high watermark stays, so that the broker still knows our
-        // producer after a truncation.
+        // Keep the last batch below the high watermark. If an election truncates the batches above
+        // it, the broker then still knows our producer.
         if new_start < self.cursor {
             return new_start.min(high_watermark.saturating_sub(1));
         }
@@ -405,7 +412,7 @@ impl AppendMachine {
         new_start
     }
 
-    /// The response to the batch that began at `first_offset`.
+    /// Handles the response to the batch that began at `first_offset`.
     pub fn answered(&mut self, first_offset: i64, response: Response) -> Effect {
         let is_answered_batch = |sent: &InFlight| sent.span.first_offset == first_offset;
         let Some(index) = self.in_flight.iter().position(is_answered_batch) else {
@@ -413,8 +420,8 @@ impl AppendMachine {
         };
 
         match response {
-            // The leader has lost the preceding fillers. The comparison shows whether the log is
-            // still intact.
+            // The batch landed too early, so the leader has lost the preceding fillers. Resuming
+            // compares the log with the source, which shows whether it is still intact.
             Response::Appended {
                 base_offset,
                 repeated: false,
@@ -454,8 +461,9 @@ impl AppendMachine {
         }
     }
 
-    /// The rejection of a merged batch does not say which of its parts is at fault, so they are
-    /// retried one by one. Of all other rejections, the first is reported.
+    /// Remembers that the broker rejected a batch. The rejection of a merged batch does not say
+    /// which of its parts is at fault, so they are retried one by one. Of all other rejections, the
+    /// first is reported.
     fn remember_refusal(&mut self, index: usize, first_offset: i64, code: i16) {
         let span = self.in_flight.get(index).map(|sent| sent.span);
         if let Some(joined) = span.filter(|span| span.batches > 1) {
@@ -476,17 +484,18 @@ impl AppendMachine {
         }
     }
 
-    /// True if a request up to `end_offset` would still be detected if it landed at the wrong
+    /// True if a request up to `end_offset` may be sent without waiting for replication. It must be
+    /// within the limits in which `unconfirmed.rs` detects a request that landed at the wrong
     /// offset.
     fn fits_overlap(&self, end_offset: i64) -> bool {
         self.batches_since_hole < MAX_BATCHES
             && end_offset.saturating_sub(self.replicated_end) <= MAX_OFFSETS
     }
 
-    /// The partition has another leader, or a new connection to its leader. Responses from the old
-    /// leader or connection do not hold for the new one, so the machine resumes.
+    /// Called when the partition has another leader, or a new connection to its leader. What the
+    /// old leader or connection reported may not be true of the new one, so the machine resumes.
     pub fn leader_moved(&mut self) -> Effect {
-        // Long pauses were meant for the old leader.
+        // Failures of the old leader should not lengthen the backoff for the new one.
         self.attempts = self.attempts.min(1);
         self.close_overlap();
         match self.phase {
@@ -494,7 +503,7 @@ impl AppendMachine {
                 self.begin_draining(ResumeCause::LeaderMoved);
                 self.finish_draining()
             }
-            // The pause was meant for the old leader.
+            // The backoff was due to the old leader, so try the new one at once.
             AppendPhase::Pausing => self.resume(),
             // Every other phase asks the leader next, or waits for responses of the old one.
             AppendPhase::Idle
@@ -507,7 +516,7 @@ impl AppendMachine {
         }
     }
 
-    /// The response to [`Effect::ReadProducer`].
+    /// Handles the response to [`Effect::ReadProducer`].
     pub fn producer_read(&mut self, entry: Option<ProducerEntry>) -> Effect {
         let AppendPhase::ReadingProducer { leader_epoch } = self.phase else {
             return Effect::None;
@@ -520,7 +529,7 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// The response to [`Effect::ReadEnd`].
+    /// Handles the response to [`Effect::ReadEnd`].
     pub fn end_read(&mut self, end: EndRead) -> Effect {
         match self.phase.clone() {
             AppendPhase::Settling {
@@ -571,8 +580,8 @@ impl AppendMachine {
         entry: Option<ProducerEntry>,
         end: EndRead,
     ) -> Effect {
-        // After a change of leaders, or above the high watermark, the producer entry and the log
-        // end may belong to different logs.
+        // If the leader has changed between the two reads, or the log is not fully replicated, the
+        // producer entry and the log end may describe different versions of the log.
         if end.leader_epoch != leader_epoch || end.high_watermark < end.log_end_offset {
             return self.pause();
         }
@@ -586,7 +595,7 @@ impl AppendMachine {
         }
     }
 
-    /// [`Effect::ReadProducer`] or [`Effect::ReadEnd`] could not be carried out.
+    /// Called when [`Effect::ReadProducer`] or [`Effect::ReadEnd`] could not be carried out.
     pub fn read_failed(&mut self) -> Effect {
         match self.phase {
             AppendPhase::Settling { .. }
@@ -604,8 +613,8 @@ impl AppendMachine {
         }
     }
 
-    /// The [`Effect::Wait`] with this id is over. Does nothing if there was a later wait, or if the
-    /// machine no longer waits.
+    /// Called when the [`Effect::Wait`] with this id is over. Does nothing if there was a later
+    /// wait, or if the machine no longer waits.
     pub fn waited(&mut self, id: u64) -> Effect {
         if id != self.waits {
             return Effect::None;
@@ -652,7 +661,7 @@ impl AppendMachine {
         }
     }
 
-    /// The response to [`Effect::Compare`].
+    /// Handles the response to [`Effect::Compare`].
     pub fn compared(&mut self, comparison: Comparison) -> Effect {
         let AppendPhase::Comparing { entry, end } = self.phase else {
             return Effect::None;
@@ -690,7 +699,8 @@ impl AppendMachine {
         Effect::Ready { cursor: end }
     }
 
-    /// True if the broker knows our producer after any truncation.
+    /// True if the log has a replicated batch of ours. The broker then knows our producer even
+    /// after an election has truncated the log.
     fn has_replicated_batch(&self) -> bool {
         self.replicated_end > self.own_from
     }
@@ -729,7 +739,8 @@ impl AppendMachine {
         }
     }
 
-    /// The batch at this index of `in_flight` had an unexpected outcome.
+    /// Called when the batch at this index of `in_flight` had an unexpected outcome. Stops sending,
+    /// and waits for the remaining responses.
     fn handle_unexpected(&mut self, index: usize, cause: ResumeCause) -> Effect {
         // The batch may or may not be in the log. The resume that follows finds out which.
         let _ = self.in_flight.remove(index);
@@ -755,8 +766,9 @@ impl AppendMachine {
         // Only acknowledged batches are left. A resume reads the log end again, so it finds them.
         self.in_flight.clear();
         match self.refused.take() {
-            // The rejected batch may have followed a lost one. In that case the log is read first.
-            // If the batch is at fault, the broker rejects it again.
+            // If a response was lost, the rejected batch may have followed a batch that never
+            // arrived. In that case the machine resumes instead of failing. If the batch itself is
+            // at fault, the broker rejects it again.
             Some(failure) if !self.may_have_late_requests => self.fail(failure),
             Some(_) | None => self.pause(),
         }

@@ -1,7 +1,7 @@
-//! Speeds up partitions with many small holes (offsets without records, such as transaction
-//! markers). Normally the control batches that fill a hole (*fillers*) wait for replication. In an
-//! *overlap*, the next request is sent as soon as the previous one is in the leader's log. The
-//! caller decides whether a partition needs this.
+//! The part of `AppendMachine` that speeds up partitions with many small holes (offsets without
+//! records, such as transaction markers). Normally the control batches that fill a hole at the
+//! destination (*fillers*) wait for replication. In an *overlap*, the next request is sent as soon
+//! as the previous one is in the leader's log. The caller decides whether a partition needs this.
 //!
 //! A request that does not wait for the followers lands at the wrong offset in exactly one case:
 //! while it is in flight, its leader is deposed, truncates its log, and is re-elected
@@ -12,7 +12,8 @@
 //!   response, and fillers by the log end under that epoch.
 //! - Holes are narrow and close together, and few offsets are unreplicated.
 //!
-//! The overlap ends with the usual check that the log ends at the cursor and is replicated.
+//! The overlap ends with a check that the log is replicated and ends at the cursor, the next offset
+//! that the machine would write.
 
 use std::ops::Range;
 
@@ -21,7 +22,8 @@ use super::unconfirmed::{MAX_FILLERS, UnconfirmedOffsets};
 use super::{AppendMachine, AppendPhase, Effect, FillResponse, Overlap};
 use crate::types::LeaderEpoch;
 
-/// The outcome of overlapped fillers at the leader. Their response comes later.
+/// What the caller has learned about overlapped fillers before their response arrives. The response
+/// takes longer, because it waits for replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverlappedFill {
     /// The leader's log end, under the leader epoch of the overlap.
@@ -64,8 +66,9 @@ impl AppendMachine {
         }
     }
 
-    /// True from the first overlapped request until the log is replicated, or the machine resumes.
-    /// Meanwhile the driver answers [`Effect::SendFillers`] with [`Self::fillers_decided`].
+    /// True from the first overlapped request until the log is replicated, or until an error makes
+    /// the machine reread the log. Meanwhile the caller answers [`Effect::SendFillers`] with
+    /// [`Self::fillers_decided`].
     #[doc(hidden)]
     pub fn is_overlapping(&self) -> bool {
         self.overlap.is_some()
@@ -88,6 +91,7 @@ impl AppendMachine {
         })
     }
 
+    /// Handles the outcome of overlapped fillers: continues if the log ends where the hole does.
     #[doc(hidden)]
     pub fn fillers_decided(&mut self, outcome: OverlappedFill) -> Effect {
         let AppendPhase::Filling {
@@ -127,7 +131,8 @@ impl AppendMachine {
     /// `offsets`.
     #[doc(hidden)]
     pub fn fillers_answered(&mut self, offsets: Range<i64>, response: FillResponse) {
-        // The success of several fillers can hide that some are not replicated.
+        // A request with several fillers can report success although some are not replicated. So
+        // only the success of a single filler proves replication.
         let is_single = offsets.start.saturating_add(1) == offsets.end;
         if response != FillResponse::Written {
             self.close_overlap();
@@ -136,8 +141,9 @@ impl AppendMachine {
         }
     }
 
-    /// False if the log that is being compared cannot have overlapped requests. They follow a
-    /// fence, which raises the producer epoch.
+    /// False if the log that is being compared with the source cannot contain overlapped requests.
+    /// They are only sent after a filler has raised the producer epoch, so a producer at epoch 0
+    /// has sent none.
     #[doc(hidden)]
     pub fn may_have_overlapped(&self) -> bool {
         matches!(

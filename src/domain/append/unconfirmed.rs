@@ -11,19 +11,22 @@ use std::fmt;
 
 use crate::types::LeaderEpoch;
 
-/// The maximum number of unreplicated offsets during an overlap.
+/// The maximum number of unreplicated offsets while requests are overlapped.
 pub const MAX_OFFSETS: i64 = 1_000;
 
-/// The widest hole (range of offsets without records) that an overlap fills.
+/// The widest hole (range of offsets without records) that an overlapped request may fill with
+/// control batches.
 pub(super) const MAX_FILLERS: i64 = 32;
 
-/// The maximum number of batches between two holes of an overlap.
+/// The maximum number of batches after a hole that may be overlapped before the next hole.
 pub(super) const MAX_BATCHES: usize = 32;
 
-/// The elections that misplace a request: one deposes its leader, and one brings the leader back.
+/// The number of elections that it takes to misplace a request: one deposes its leader, and one
+/// brings the leader back.
 pub const ELECTIONS: i32 = 2;
 
-/// Offsets of a copy that only a comparison with the source can confirm.
+/// Offsets of a mirrored log that may hold a misplaced request. Only a comparison with the source
+/// can confirm them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnconfirmedOffsets {
     pub first_offset: i64,
@@ -51,10 +54,11 @@ pub struct TailBatch {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailFinding {
+    /// The last request cannot be misplaced.
     Confirmed,
     Unconfirmed(UnconfirmedOffsets),
-    /// The batch before these batches is needed. If the log no longer has it, the last request may
-    /// be misplaced at the given offsets.
+    /// The check also needs the batch before the given ones. If the log no longer has it, the last
+    /// request may be misplaced at these offsets, if any.
     NeedsEarlierBatch(Option<UnconfirmedOffsets>),
 }
 
@@ -85,8 +89,9 @@ pub fn check_tail(batches: &[TailBatch]) -> TailFinding {
         return TailFinding::Confirmed;
     }
 
-    // A quiet partition often has a single batch after two elections, but it cannot have been
-    // overlapped unless a hole is nearby.
+    // A quiet partition often has a single batch after two elections. But requests are only
+    // overlapped shortly after a hole was filled, so the batch is suspect only if a control batch
+    // precedes it closely.
     if earlier.iter().any(|batch| batch.is_control) {
         TailFinding::Unconfirmed(offsets)
     } else if earlier.len() > MAX_BATCHES {
@@ -119,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_request_after_two_elections_is_unconfirmed() {
+    fn a_single_request_after_two_elections_is_flagged_as_possibly_misplaced() {
         for (log, wanted) in [
             ("bcb||b", "offset 3"),
             ("bc||c", "offset 2"),
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_is_confirmed_after_one_election_a_second_request_or_without_holes() {
+    fn nothing_is_flagged_after_one_election_a_second_request_or_without_control_batches() {
         let without_holes = "b".repeat(MAX_BATCHES + 1) + "||b";
         for log in ["bcbc", "bcb|b", "bc||bc", "bc||bb", &without_holes] {
             assert_eq!(judge(log), TailFinding::Confirmed, "{log}");

@@ -7,11 +7,11 @@
 //! those partitions evenly. Partitions without such a member go to the members with the fewest
 //! partitions, so that totals differ by at most one. Within these rules, the assignment is sticky.
 //!
-//! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still claims
-//! it. First its old owner learns of the move, releases the partition and joins again without it.
-//! Then the same rules assign it to the new owner. The second computation has the same result as
-//! the first, because the choice of partitions that a member keeps depends only on the partition
-//! itself.
+//! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still
+//! *claims* it, that is, lists it as owned when it joins. First its old owner learns of the move,
+//! releases the partition and joins again without it. Then the same rules assign it to the new
+//! owner. The second computation has the same result as the first, because the choice of partitions
+//! that a member keeps depends only on the partition itself.
 
 pub mod offers;
 pub mod paths;
@@ -62,7 +62,7 @@ pub struct Assignment {
     pub now: Shares,
 }
 
-/// Each kind is balanced separately.
+/// Whether a partition is mirrored or belongs to the state topic. Each kind is balanced separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PartitionKind {
     Mirror,
@@ -78,7 +78,8 @@ enum NewestClaim {
         member: usize,
         generation: i32,
     },
-    /// Several members have a claim of this generation, and none is newer. No claim is certain.
+    /// Several members have a claim of this generation, and none is newer. None of them counts as
+    /// the owner.
     Contested(i32),
 }
 
@@ -168,8 +169,8 @@ fn assign_within(
     to_assignment(&members, slots)
 }
 
-/// Sorts the slots by member. A partition that another member still claims has no owner in this
-/// generation.
+/// Groups the slots by their target member. A partition that another member still claims has no
+/// owner in this generation.
 fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
     let empty_shares = || {
         members
@@ -337,7 +338,7 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
             }
         }
 
-        // The partitions without such a member even out the totals.
+        // Partitions with no member on their leader's host are used to even out the totals.
         if let Some(group) = groups.remove(&(kind, None)) {
             distribute(kind, &counts, group);
         }
@@ -395,9 +396,10 @@ fn distribute(
     quotas
 }
 
-/// The number of slots of each member. All members reach the same total, as far as `slot_count`
-/// allows. Remaining slots go first to members that own more than their share, because each of
-/// these slots saves a move. The choice stays the same after they release the rest.
+/// Returns the number of slots for each member. All members reach the same total, as far as
+/// `slot_count` allows. Leftover slots go first to members that already own more than their share,
+/// because each such slot saves a move. The same members are chosen again after they have released
+/// their other surplus partitions.
 fn quotas(
     kind: PartitionKind,
     counts_before: &BTreeMap<usize, usize>,
@@ -437,8 +439,8 @@ fn quotas(
         .collect();
     even_quotas.sort_unstable_by_key(|(member, quota)| {
         let saves_a_move = owned.get(member).is_some_and(|owned| owned > quota);
-        // The two kinds start at opposite ends, so that the remaining slots of both do not go to
-        // the same members.
+        // Mirrored and state partitions break ties from opposite ends of the member list, so that
+        // their leftover slots do not go to the same members.
         let position = match kind {
             PartitionKind::Mirror => *member,
             PartitionKind::State => usize::MAX - member,
@@ -612,7 +614,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn every_assignment_is_complete_local_balanced_and_respects_claims(
+        fn every_assignment_is_complete_local_balanced_and_waits_for_previous_owners(
             (members, work) in groups(true)
         ) {
             let found = assign(&members, &work);
@@ -685,8 +687,9 @@ mod tests {
             owners in prop::collection::vec(0..4_usize, 6),
         ) {
             let work: Vec<_> = (0..).zip(leaders).map(|(n, leader)| piece("t", n, leader)).collect();
-            // Among several members on one broker's host, the leftover partition is assigned
-            // regardless of their other partitions.
+            // The test uses at most one member per broker host. Among several, the leftover
+            // partition is assigned regardless of their other partitions, which may cause an extra
+            // move.
             let mut seen = BTreeSet::new();
             let alone = |broker: &&Option<i32>| broker.is_none() || seen.insert(**broker);
             let members: Vec<_> = brokers.iter().filter(alone).enumerate().map(|(place, broker)| {
@@ -788,8 +791,9 @@ mod tests {
                     let lost = before.owned.into_iter().filter(|tp| !now.contains(tp));
                     sidecar.revoking = lost.collect();
                     if stale {
-                        // It was disconnected. Another member may own these now, and it has made no
-                        // decisions since.
+                        // The member was disconnected. Another member may own these partitions now.
+                        // That is safe, because a disconnected member does not act on its
+                        // partitions.
                         sidecar.revoking.clear();
                     }
                     sidecar.member.owned = now;
@@ -806,7 +810,7 @@ mod tests {
     }
 
     #[test]
-    fn older_claims_are_ignored_and_contested_partitions_stay_unassigned() {
+    fn the_newest_generation_owns_a_partition_and_a_tie_leaves_it_unassigned() {
         let work = [piece("t", 0, None), piece("t", 1, None)];
         let both: Vec<_> = work.iter().map(|w| w.partition.clone()).collect();
         let cases = [

@@ -1,10 +1,12 @@
-//! Assigns partitions when the processes of one group are configured with different mirrors. Each
-//! member joins with an *offer*, the list of its mirrors. This file restricts which members may own
-//! each partition, and `domain::assign` balances within those limits.
+//! Assigns partitions when the truemirror processes of one Kafka group are configured with
+//! different mirrors. Each member joins with an *offer*, the list of its mirrors. This file
+//! restricts which members may own each partition, and `domain::assign` balances within those
+//! limits.
 //!
-//! The partitions of a mirror, and the state topic partition that holds the mirror's record, go
-//! only to members that have the mirror. The group leader may not have it, so the first member of
-//! such a mirror sends its topics when it joins.
+//! Each mirror stores its state in one partition of the internal state topic, and the member that
+//! owns that partition *coordinates* the mirror. This state partition and the mirrored partitions
+//! go only to members that are configured with the mirror. The group leader may not be one of them,
+//! so the first of these members sends the mirror's topics when it joins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +22,8 @@ pub struct Offer {
     pub state_partitions: i32,
     /// The topics of each mirror; `None` if they are unknown or not sent.
     pub mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
-    /// `None` if the member, or the leader that forwarded the offer, runs an older version.
+    /// The member's connectivity report. `None` if the member, or the group leader that forwarded
+    /// the offer, runs an older version.
     pub paths: Option<Paths>,
 }
 
@@ -30,7 +33,8 @@ pub struct OfferedTopic {
     pub name: Arc<str>,
     /// The destination's leader of each partition.
     pub leaders: Vec<Option<BrokerId>>,
-    /// False if the mirror has stopped or rejected the topic. Another mirror may have it.
+    /// False if the mirror no longer mirrors the topic, or has rejected it. Another mirror may then
+    /// be mirroring it.
     pub is_active: bool,
 }
 
@@ -58,13 +62,15 @@ impl Offer {
         *self.state_topic == *state_topic && self.mirrors.contains_key(mirror)
     }
 
-    /// The state partition with the record of `mirror`.
+    /// The state topic partition that stores the state of `mirror`.
     fn home(&self, mirror: &str) -> i32 {
         route::of_mirror(mirror, self.state_partitions)
     }
 
-    /// The part of this offer that member `id` sends. Topics are omitted if all members have the
-    /// same mirrors. Leaders matter only if a member runs on a broker's host.
+    /// Returns the part of this offer that member `id` sends when it joins. It includes a mirror's
+    /// topics only if another member lacks that mirror, and `id` is the lowest id among those that
+    /// have it. Partition leaders are included only with `needs_leaders`, because they matter only
+    /// if a member runs on a broker's host.
     pub fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
         let others = || group.iter().filter(|(other, _)| ***other != *id);
         let mirrors = self.mirrors.iter().map(|(name, topics)| {
@@ -93,8 +99,9 @@ impl Offer {
         }
     }
 
-    /// A mirror of this offer and another mirror that need the same state partition, although no
-    /// member has both. Only one of them gets a coordinator.
+    /// Finds a mirror of this offer and another mirror that need the same state partition, although
+    /// no member has both. The partition has one owner, so only one of the two mirrors can be
+    /// coordinated.
     pub fn clash(&self, group: &Offers) -> Option<(Arc<str>, Arc<str>)> {
         let topic = &self.state_topic;
         let sharing = || group.values().filter(|offer| offer.state_topic == *topic);
@@ -141,7 +148,8 @@ pub fn assign_offered(
         GroupWork::from_state_partitions(state_partitions(members, offers, own, &mirrors));
     group_work.add_mirrors(&mirrors);
 
-    // Members keep the partitions whose mirror cannot be determined.
+    // A member may own partitions that no offer lists, because it sent no offer or the topics of
+    // one of its mirrors are unknown. It keeps those partitions.
     for member in members {
         let has_unknown_topics = |mirror: &GroupMirror<'_>| {
             mirror.topics.is_none() && mirror.members.contains(&member.id)
@@ -179,7 +187,7 @@ impl GroupWork {
     }
 
     fn add_mirrors(&mut self, mirrors: &Mirrors<'_>) {
-        // If two mirrors have a topic, the active mirror comes last and wins.
+        // If two mirrors list a topic, the one with `is_active` is added last and so wins.
         for is_active in [false, true] {
             for mirror in mirrors.values() {
                 let topics = mirror.topics.into_iter().flatten();
@@ -273,7 +281,7 @@ fn state_partitions(
         }
     }
 
-    // The state partition with the record of a mirror goes to members that have the mirror.
+    // The partition that stores a mirror's state goes to members that have the mirror.
     for ((state_topic, name), mirror) in mirrors {
         let home = TopicPartition::new(state_topic, mirror.offer.home(name));
         let mut owners = members.iter().filter(|member| member.owned.contains(&home));
@@ -283,13 +291,14 @@ fn state_partitions(
         if !both.is_empty() {
             *ids = both;
         } else if is_coordinated {
-            // No member has all mirrors of this partition. The mirror that is already running keeps
-            // it.
+            // No member has all the mirrors that store their state in this partition. It stays with
+            // the members of the mirror that is already being coordinated.
             ids.clone_from(&mirror.members);
         }
     }
 
-    // A member that has withdrawn gets a state partition only if no other member may have it.
+    // A member that has withdrawn from coordinating because of poor connectivity gets a state
+    // partition only if no other member may have it.
     let coordinates = |id: &Arc<str>| {
         offers
             .get(id)
@@ -310,13 +319,14 @@ pub enum Target {
     Source(Arc<str>),
     SourceBroker(Arc<str>, BrokerId),
     DestinationBroker(BrokerId),
-    /// The listener of this member.
+    /// The port on which the member with this id serves calls from other members.
     Listener(Arc<str>),
 }
 
+/// Work that a member can leave to others if its connectivity is worse than theirs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Duty {
-    /// To coordinate state partitions.
+    /// Owning partitions of the state topic.
     States,
     Mirror(Arc<str>),
 }
@@ -400,7 +410,7 @@ mod tests {
 
     #[test]
     fn a_mirror_and_its_state_partition_go_only_to_members_that_have_it() {
-        // The record of "red" is in state partition 1 of 2, and that of "blue" in partition 0.
+        // The state of "red" is in state partition 1 of 2, and that of "blue" in partition 0.
         let [red, blue] = ["red", "blue"].map(|name| offer(name, STATE_TOPIC, 2));
         let members = [member("a", &[(STATE_TOPIC, 0)]), member("b", &[])];
         assert_eq!(

@@ -1,10 +1,11 @@
 //! Moves work away from a truemirror process that has worse network connectivity than the other
-//! members of its group. A *path* is its connection to a broker or to another member's listener. A
-//! *duty* is running a mirror or coordinating state topic partitions. The caller runs the probes.
+//! members of its Kafka group. A *path* is its connection to a broker or to another member's
+//! listener port. A *duty* is either running a mirror, or *coordinating*: owning and writing
+//! partitions of the internal state topic. The caller probes the paths.
 //!
-//! Each member reports its broken paths when it joins the group. It withdraws from a duty only if
-//! another member has had better paths for a while. So no work moves if a cluster is unreachable
-//! for all members.
+//! Each member reports its broken paths in the `Offer` with which it joins the group. It withdraws
+//! from a duty only if another member has had better paths for a while. So no work moves if a
+//! cluster is unreachable for all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ const FIRST_COOLDOWN: Duration = Duration::from_secs(30);
 const MAX_COOLDOWN: Duration = Duration::from_secs(960);
 const MEMORY: Duration = Duration::from_secs(3_600);
 
-/// The broken paths between members that stopping the mirror depends on, as pairs of member ids.
+/// Returns pairs of member ids in which the first runs `mirror` and cannot reach the second, which
+/// may coordinate it. Such a broken path can block the end of mirroring in a switch or failover.
 pub fn blocked_listeners<'g>(
     group: &'g Offers,
     mirror: &'g str,
@@ -41,8 +43,8 @@ pub fn is_broken_for_all(group: &Offers, target: &Target) -> bool {
             .all(|offer| offer.broken().any(|broken| broken == target))
 }
 
-/// A member that runs the mirror, if member `id` can reach none of them. It then cannot forward a
-/// command, and no work will move.
+/// Returns one of the members that run `mirror`, if member `id` can reach none of them. Member `id`
+/// then cannot forward an operator's command to them, and no work will move to fix that.
 pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<&'g Arc<str>> {
     let own = group.get(id)?;
     let mut owners = group
@@ -71,7 +73,8 @@ fn unreached_coordinators<'g>(
     let takes_states =
         |other: &Offer| other.state_topic == offer.state_topic && other.takes(&Duty::States);
 
-    // A member with the mirror gets the state partition of the mirror, even if each has withdrawn.
+    // If all members with the mirror have withdrawn from coordinating, one of them is still
+    // assigned the mirror's state partition. They then all count as possible coordinators.
     let is_forced = !group
         .values()
         .any(|other| has_mirror(other) && takes_states(other));
@@ -90,7 +93,7 @@ struct Handicap<'g> {
     grave: usize,
     medium: usize,
     slight: usize,
-    /// Members that cannot reach each other are ordered by their ids.
+    /// Breaks the tie between members that cannot reach each other, so that only one withdraws.
     id_if_unreachable: Option<&'g Arc<str>>,
 }
 
@@ -126,7 +129,8 @@ impl<'g> Handicap<'g> {
                 let source_brokers = count_broken(
                     &|target| matches!(target, Target::SourceBroker(name, _) if name == mirror),
                 );
-                // Without its coordinators a member can still copy, but it cannot stop.
+                // A member that cannot reach the coordinating members can still copy records. It
+                // only cannot end the mirroring in a switch or failover, so this weighs least.
                 let coordinators = unreached_coordinators(group, offer, mirror).count();
                 Self {
                     grave: whole_source,
@@ -141,7 +145,7 @@ impl<'g> Handicap<'g> {
 
 #[derive(Debug, Default)]
 struct DutyTimes {
-    /// Since when the member should change its offer.
+    /// Since when the member has had a reason to withdraw from the duty, or to return to it.
     since: Option<Duration>,
     last_withdrawal: Option<Withdrawal>,
 }
@@ -159,8 +163,8 @@ impl DutyTimes {
             .map_or(FIRST_COOLDOWN, |last| last.rest)
     }
 
-    /// True once the offer has needed a change for the whole `delay`. `None` means that it needs no
-    /// change.
+    /// True once the member has had a reason to withdraw or return for the whole `delay`. A `delay`
+    /// of `None` means that it has no such reason now.
     fn is_change_due(&mut self, delay: Option<Duration>, now: Duration) -> bool {
         let Some(delay) = delay else {
             self.since = None;
@@ -188,7 +192,7 @@ impl DutyTimes {
 #[derive(Debug, Default)]
 pub struct PathWatch {
     paths: Paths,
-    /// The probes in a row that contradict the report.
+    /// For each target, the number of consecutive probes that contradict the reported state.
     streaks: BTreeMap<Target, u8>,
     times: BTreeMap<Duty, DutyTimes>,
 }
@@ -255,8 +259,9 @@ impl PathWatch {
 
             let times = self.times.entry(duty.clone()).or_default();
             let is_withdrawn = self.paths.withdrawn.contains(duty);
-            // This is longer than members need to report the same fault. State partitions move
-            // first, because that repairs the paths to them.
+            // The delay gives all members time to report a fault that they share. State partitions
+            // move sooner than mirrors: once a reachable member coordinates, the others may no
+            // longer need to withdraw from their mirrors.
             let settling_time = Duration::from_secs(if *duty == Duty::States { 8 } else { 16 });
             let delay = match best_other {
                 None => is_withdrawn.then_some(Duration::ZERO),
@@ -381,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_cannot_reach_any_owner_of_a_mirror_reports_one_of_them() {
+    fn a_member_that_can_reach_none_of_the_members_running_a_mirror_names_one_of_them() {
         let offer = |paths| Offer::new("s", 1, ["m"].into_iter()).with(paths);
         for (has_left, unreached, wanted) in [
             (true, "2", Some("2")),

@@ -12,8 +12,9 @@ const SHORTEST: Duration = Duration::from_millis(20);
 /// Each rebalance sends and assigns all partitions again.
 const PER_PARTITION: Duration = Duration::from_micros(100);
 
-/// The minimum time between two checks. New partitions have no owner until the next check. The only
-/// member of a group disturbs nobody, so just the number of its `partitions` limits it.
+/// The minimum time between two checks. New partitions have no owner until the next check. If the
+/// group has one member, a rebalance disturbs nobody else, so the time then depends only on the
+/// number of `partitions`.
 pub fn check_spacing(members: usize, partitions: usize) -> Duration {
     if members != 1 {
         return LONGEST;

@@ -5,7 +5,7 @@
 //! read. The caller supplies the time.
 //!
 //! Under load, a mirrored offset always lags its source. Its grace period therefore restarts
-//! whenever it reaches the value that the source had when the period began.
+//! whenever it reaches its *target*, the value that the source had when the period began.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,8 @@ struct Watched {
     target: Option<i64>,
     /// A comparison found the difference unchanged after its grace period.
     is_overdue: bool,
-    /// The previous target was overdue, so the offset is not known to keep up.
+    /// The offset reached its previous target only after the grace period, so it is not yet known
+    /// to keep up. The difference still counts as persistent.
     was_late: bool,
 }
 
@@ -52,8 +53,9 @@ pub struct DifferenceClock {
 }
 
 impl DifferenceClock {
-    /// Returns the updated version of `noted`. It changes only when a difference becomes persistent
-    /// or disappears, so a busy mirror writes no state records.
+    /// Processes one comparison, and returns the updated version of `noted`, the differences saved
+    /// in the note. It changes only when a difference becomes persistent or disappears, so a busy
+    /// mirror writes no state records.
     pub fn look(
         &mut self,
         comparison: &ClusterComparison,
@@ -84,7 +86,8 @@ impl DifferenceClock {
             };
 
             let one = match earlier.as_ref().map(|earlier| earlier.get(&key)) {
-                // A new coordinator continues from the note that the previous one wrote.
+                // This is the first comparison in this process. It continues from the note that the
+                // previous coordinating process wrote.
                 None => restarted(noted.get(subject).is_some_and(|noted| noted.is_lasting)),
                 Some(None) => restarted(false),
                 Some(Some(old)) if has_reached(difference, old) => restarted(old.is_overdue),
@@ -95,8 +98,9 @@ impl DifferenceClock {
             };
             watched.insert(key, one);
 
-            // Other processes compare the partitions themselves, but get everything else from the
-            // note.
+            // A difference with a known cause is reported without a grace period. Other processes
+            // compare the partitions themselves, but learn of all other differences from the note,
+            // so those are saved at once.
             let is_needed_now =
                 difference.has_known_cause && subject.kind.area() != Area::Partitions;
             if one.was_late || one.is_overdue {
@@ -142,7 +146,8 @@ fn entry(
     now: ComparisonTime,
 ) -> NotedDifference {
     let detail: String = difference.detail.chars().take(DETAIL_LENGTH).collect();
-    // Other processes cannot ask a job for its error, so the note must have the current one.
+    // Other processes cannot see the error of a sync job that runs in this process, so the note is
+    // rewritten whenever the error text changes.
     let is_current = |old: &NotedDifference| {
         let is_error = matches!(
             difference.subject.kind,

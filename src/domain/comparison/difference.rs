@@ -27,6 +27,7 @@ pub struct ClusterDifference {
     pub has_known_cause: bool,
 }
 
+/// The offset that has been reached, and the offset that it should reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     pub reached: i64,
@@ -106,16 +107,19 @@ impl ClusterDifference {
     }
 }
 
-/// What a mirror's periodic sync jobs have read recently. Only the coordinating process has this.
+/// What a mirror's periodic sync jobs have read recently. Only the process that coordinates the
+/// mirror runs these jobs and has this data.
 #[derive(Clone, Debug, Default)]
 pub struct JobReads {
     /// Configs, ACLs and the failures of the jobs.
     pub differences: Vec<ClusterDifference>,
-    /// The groups whose offsets were out of sync. `None` unless a recent round has read all groups.
+    /// The groups whose offsets were out of sync. `None` unless a recent run of the offset sync has
+    /// read all groups.
     pub unequal_groups: Option<BTreeSet<Arc<str>>>,
-    /// The topics whose consumer offsets the last complete round has synced.
+    /// The topics whose consumer offsets the last complete run of the offset sync has synced.
     pub synced_topics: Arc<BTreeSet<Arc<str>>>,
-    /// For each other topic that synced groups read: one of these groups.
+    /// The topics outside `synced_topics` that synced groups also consume, each with one such
+    /// group.
     pub other_inputs: BTreeMap<Arc<str>, Arc<str>>,
     /// The time since each job last compared the clusters.
     pub ages: BTreeMap<JobName, Duration>,
@@ -123,13 +127,13 @@ pub struct JobReads {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterComparison {
-    /// The topics that a switch or failover would move, except those whose differences another
-    /// finding explains.
+    /// The compared topics: those that a switch or failover would move to the destination, except
+    /// those whose differences a problem reported elsewhere explains.
     pub topics: BTreeSet<Arc<str>>,
     pub differences: Vec<ClusterDifference>,
     /// The areas that could not be compared this time. Their noted differences still count.
     pub unread: BTreeSet<Area>,
-    /// The same for individual groups.
+    /// The groups that could not be compared this time. Their noted differences still count too.
     pub unread_groups: BTreeSet<Arc<str>>,
 }
 
@@ -138,7 +142,7 @@ pub struct ClusterComparison {
 pub struct Reported<'c> {
     pub detail: &'c str,
     pub is_lasting: bool,
-    /// When `detail` was recorded, if this comparison could not confirm it.
+    /// If this comparison could not confirm the difference: the time at which `detail` was saved.
     pub last_known_ms: Option<i64>,
 }
 
@@ -154,6 +158,7 @@ impl ClusterComparison {
         (self.unread.contains(&area) || is_unread_group) && self.covers(subject)
     }
 
+    /// True if the subject is within the scope of this comparison.
     pub fn covers(&self, subject: &Subject) -> bool {
         match &subject.topic {
             Some(topic) => self.topics.contains(topic),

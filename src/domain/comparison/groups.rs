@@ -11,31 +11,35 @@ use crate::side::BySide;
 use crate::state_topic::differences::DifferenceKind;
 use crate::types::TopicPartition;
 
-/// One group in one mirrored partition.
+/// The facts about one consumer group in one mirrored partition.
 #[derive(Clone, Debug)]
 pub struct OffsetFacts {
     pub group: Arc<str>,
     pub partition: TopicPartition,
     pub on_source: i64,
-    /// Must have been read before `on_source`. Then a synced offset is ahead only after a reset.
+    /// The committed offset on the destination. It must have been read before `on_source`, so that
+    /// a synced offset can only be higher if the group's offset on the source was reset.
     pub on_destination: Option<i64>,
     /// truemirror committed `on_destination`, so the offset sync may replace it, even with a lower
     /// offset.
     pub is_own_offset: bool,
-    /// On the source, only members that consume this topic count. On the destination, any member
-    /// makes Kafka reject truemirror's offset commits.
+    /// Whether the group has members on each cluster. On the source, only members that consume this
+    /// topic count. On the destination, any member counts, because it makes Kafka reject
+    /// truemirror's offset commits.
     pub has_members: BySide<bool>,
-    /// The mirrored topics have a name prefix, so consumers on the destination may read them at
-    /// their own pace.
+    /// True if the mirrored topics have a name prefix. Consumers on the destination may then read
+    /// them independently of the source's consumers, at their own pace.
     pub may_read_copies: bool,
     pub source_start: i64,
     /// From the destination's log start offset to its high watermark.
     pub copy: RangeInclusive<i64>,
 }
 
+/// Returns the difference, if the group would resume at another record on the destination.
 pub fn offset_difference(facts: &OffsetFacts, clusters: BySide<&str>) -> Option<ClusterDifference> {
-    // A synced offset is clamped to the log. A log that is too short is a difference of its own.
-    // No group can skip or repeat records that the source has deleted.
+    // Both offsets are clamped to the destination's log, as the offset sync does. If that log is
+    // too short, this is reported as a separate difference. They are also raised to the source's
+    // log start offset, because no group can skip or repeat records that the source has deleted.
     let log_end = *facts.copy.end();
     let position = |offset: i64| {
         offset

@@ -11,7 +11,8 @@ use crate::types::TopicPartition;
 pub struct PartitionFacts {
     pub name: TopicPartition,
     pub replicas: BySide<Replicas>,
-    /// Must have been read before `original`. Then mirroring never puts the copy ahead.
+    /// Must have been read before `original`. Otherwise records that were mirrored between the two
+    /// reads would make the copy look longer than the original.
     pub copy: Seen<CopyLog>,
     pub original: Seen<OriginalLog>,
 }
@@ -118,8 +119,8 @@ fn log_differences(
         )
     };
 
-    // It is fine for the copy to start earlier: its log start offset follows with a deliberate
-    // delay.
+    // It is fine for the copy to start earlier: truemirror advances its log start offset only some
+    // time after the source's, on purpose.
     let mut found = Vec::new();
     let missing = original.start.max(copy.configured_start)..copy.start;
     if !missing.is_empty() {
@@ -130,7 +131,8 @@ fn log_differences(
         found.push(difference(DifferenceKind::LogStartsLate, detail).at(missing));
     }
 
-    // The records of an open transaction are not copied, and no application has read them.
+    // The copy only has to reach the last stable offset. The records of an open transaction are not
+    // copied, and no application has read them.
     let surplus = original.end.max(copy.adopted_end)..copy.end;
     if copy.end < original.last_stable {
         let progress = Progress {
@@ -138,7 +140,9 @@ fn log_differences(
             target: original.last_stable,
         };
         found.push(ClusterDifference {
-            // Overlapping transactions keep any copy below the high watermark.
+            // A backlog is only named as the cause if no transaction is open. While transactions
+            // overlap, the copy never reaches the high watermark, so it would never count as caught
+            // up.
             has_known_cause: copy.has_backlog && original.last_stable == original.high_watermark,
             ..difference(DifferenceKind::LogBehind, ends(original.last_stable)).following(progress)
         });

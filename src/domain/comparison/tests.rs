@@ -151,7 +151,7 @@ fn offsets_of(
 }
 
 #[test]
-fn a_higher_client_offset_on_the_destination_is_a_skip_unless_the_group_moved() {
+fn an_offset_ahead_on_the_destination_counts_as_skipped_records_unless_the_group_moved() {
     let cases: [(fn(&mut OffsetFacts), _); 8] = [
         (|_| {}, Some(60..70)),
         (
@@ -197,7 +197,8 @@ fn a_group_differs_if_it_would_resume_at_a_different_record() {
     }
 }
 
-/// A coordinator that compares the clusters once a minute.
+/// Stands for the process that coordinates a mirror. It compares the clusters once a minute, and
+/// keeps in `noted` the differences that it would save in the state topic.
 #[derive(Default)]
 struct Watch {
     clock: DifferenceClock,
@@ -266,7 +267,7 @@ fn a_saved_difference_is_not_reported_once_the_clusters_match() {
 }
 
 #[test]
-fn a_saved_difference_survives_a_new_coordinator_and_an_unreachable_source() {
+fn a_saved_difference_survives_a_process_restart_and_an_unreachable_source() {
     let mut watch = Watch::with_lasting_difference();
     watch.clock = DifferenceClock::default();
     assert_eq!(watch.look(60, 20), 1);
@@ -283,7 +284,7 @@ fn a_saved_difference_survives_a_new_coordinator_and_an_unreachable_source() {
 }
 
 #[test]
-fn groups_with_members_on_the_standby_are_saved_immediately_up_to_the_limit() {
+fn groups_with_members_on_the_standby_are_all_reported_at_once_but_only_some_are_saved() {
     let groups = (0..200).flat_map(|index| offsets_of(&format!("group-{index}"), 60, None, true));
     let mut watch = Watch::default();
 

@@ -1,6 +1,8 @@
 //! Computes one site's answer to the question "which cluster should clients use?", which
-//! `truemirror follow` uses to repoint a shared address. The answer is derived from the direction
-//! that `planner` has chosen, and nothing but the clients' address may depend on it.
+//! `truemirror follow` uses to repoint a shared address. A site is one of two clusters that mirror
+//! to each other, with its truemirror processes. This site's cluster is the `Destination`. The
+//! answer is derived from the direction that `planner` has chosen, and nothing but the clients'
+//! address may depend on it.
 //!
 //! The two sites share no lock, so an isolated site cannot know that its answer is outdated. Each
 //! answer therefore has a *generation*, which grows with every switch or failover, and a
@@ -24,18 +26,20 @@ pub struct Answer<C> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State<C> {
-    /// The cluster is writable, and has no write fence.
+    /// The cluster is writable, and has no write fence (ACLs that deny producers).
     Active(C),
-    /// A switch or failover is in progress. Once its command is recorded, the generation is one
-    /// below that of the command.
+    /// A switch or failover is in progress. Once it is stored in the state topic, the answer has
+    /// its generation minus one, so that the later `Active` answer ranks higher.
     Moving,
+    /// Both clusters may be in use, and an operator must choose one.
     Conflict,
 }
 
 /// Why a site has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unknown {
-    /// The process has neither read the other site, nor had a command since its start.
+    /// Since this process started, it has not read the other site's state topic, and no switch or
+    /// failover has been run at this site.
     OtherSiteUnread,
     /// The topic is not mirrored, or mirroring has not begun.
     NoDirection,
@@ -52,7 +56,8 @@ pub struct SiteFacts<'f> {
     pub plan: &'f Plan,
     /// When the process started, in milliseconds since 1970.
     pub started_ms: i64,
-    /// The topics of a switch to this site that has passed its check, and has not stopped them yet.
+    /// The topics of a switch to this site that has passed its readiness check, but has not yet
+    /// stopped mirroring them.
     pub switching: &'f BTreeSet<Arc<str>>,
     /// The topics that may have a write fence that their state record does not show.
     pub fenced: BySide<&'f BTreeSet<Arc<str>>>,
@@ -84,7 +89,8 @@ impl SiteFacts<'_> {
             .map(|(name, facts, plan)| self.of_topic(name, facts, plan));
         let answers = Vec::from_iter(answers);
 
-        // Both clusters have records, and no stored command says which is the original.
+        // Both clusters have data in the topic, and no stored switch or failover says which is the
+        // original.
         let needs_choice = |plan: &TopicPlan| plan.act == Act::Wait(WaitCause::NoActiveCluster);
         if answers.is_empty() && topics.iter().any(|(_, _, plan)| needs_choice(plan)) {
             return Ok(Answer {
@@ -116,8 +122,8 @@ impl SiteFacts<'_> {
             return answer(State::Moving, generation.saturating_sub(1));
         }
 
-        // A switch fences the active cluster, and an aborted one may not have removed its fence
-        // yet.
+        // A switch begins by denying writes on the active cluster. If it was aborted, it may not
+        // have removed that write fence yet.
         let has_switch_fence = records[side.other()].is_some_and(|record| {
             record.is_unfinished() && record.write_fences.at_source.is_some()
         });
@@ -130,7 +136,8 @@ impl SiteFacts<'_> {
         }
     }
 
-    /// A topic that was created after a command for all topics has the generation of that command.
+    /// Returns the generation of one topic. A topic that was created after a switch or failover of
+    /// all topics has the generation of that switch or failover.
     fn generation(&self, facts: &TopicFacts, direction: Direction) -> i64 {
         let of_topic = Positions::of_topic(self.snapshot.link, facts).generation();
         let new_topics = Positions::of_new_topics(self.snapshot);

@@ -1,14 +1,16 @@
-//! Works out which cluster of a pair is active for a topic, from the state topics of both sites,
-//! and builds the state record for a new command. It ignores the content of logs, and leaves the
-//! next action to `planner`.
+//! Works out which of two clusters that mirror to each other (a *pair*) is active for a topic. It
+//! reads the state records that each cluster's site keeps in its state topic, and builds the state
+//! record for a new command. It ignores the content of logs, and leaves the next action to
+//! `planner`. "This site" is the destination, and "the other site" the source.
 //!
-//! A *command* is a switch or failover that makes a site's cluster active. Each site records its
-//! own last command, and the last command of the other site that it has accepted. A *turn* is a
-//! numbered period in which one of the two mirrors replicates the topic. It ends with a *stop*,
-//! which makes the copy writable.
+//! A *command* is a switch or failover that makes a site's cluster active. Each site's *command
+//! record* has its own last command, and the last command of the other site that it has read and
+//! accepted. A *turn* is a numbered period in which one of the two mirrors replicates the topic. It
+//! ends with a *stop*, which makes the copy writable.
 //!
 //! One command is later than another only if its site had accepted the other. If neither site had,
-//! there is a conflict. Version 0.3.0 records no commands, so its stops are ordered by turn number.
+//! there is a conflict. A site may still run truemirror 0.3.0, which stores no commands. Its stops
+//! are ordered by turn number.
 
 use std::cmp::Ordering;
 
@@ -29,7 +31,8 @@ pub enum MirrorPhase {
     New,
     /// Version 0.3.0 made the topic active on this cluster without ever having mirrored it.
     LeftToClients,
-    /// A switch or failover found a new topic on the source, which has yet to be mirrored.
+    /// A switch or failover found a new topic on the source, and mirrors it before making it
+    /// writable.
     Adding,
     /// The topic is mirrored or paused.
     Copying,
@@ -38,7 +41,8 @@ pub enum MirrorPhase {
 }
 
 impl MirrorPhase {
-    /// The phase that a site's `record` shows. `other` is the topic on the other cluster.
+    /// Returns the phase that the topic's state `record` at `site` shows. `other` is the topic on
+    /// the other cluster.
     fn of(site: &Site, record: &TopicValue, other: Log) -> Self {
         if record.desired != DesiredState::Stopped {
             return Self::Copying;
@@ -50,12 +54,14 @@ impl MirrorPhase {
             return Self::Stopping;
         }
 
-        // The turns of a deleted topic must not decide the direction of its successor.
+        // If the topic was deleted and created again, the turns of the old topic must not decide
+        // the direction of the new one.
         let are_listed = site.log != Log::Unknown && other != Log::Unknown;
         let is_outlived = are_listed && has_ended(record, Some(other.id()), site.log.id(), true);
 
-        // If a turn ends before the config overrides are applied, only the command record has the
-        // topic ID.
+        // The topic's state record gets the topic ID when truemirror applies its config overrides
+        // to the copy. If the turn ended before that, only the command record has the ID that shows
+        // whether the topic is gone.
         let is_unheld_and_gone = record.destination_topic_id.is_zero()
             && site.commands.is_some_and(|commands| {
                 let id = commands.topic_id;
@@ -93,16 +99,17 @@ pub(super) struct Position {
     pub(super) phase: MirrorPhase,
     pub(super) turn: i32,
     pub(super) commands: Option<Commands>,
+    /// The mirror into this cluster has announced that it is about to start a turn.
     pub(super) has_claim: bool,
     /// The IDs of the source and destination topics of the turn.
     pub(super) copied_from: TopicId,
     pub(super) copied_into: TopicId,
-    /// The number of turns in the history of the first partition. Unlike `turn`, it includes turns
-    /// in which the mirror was not part of a pair.
+    /// The number of turns in the stored mirroring history of the topic's first partition. Unlike
+    /// `turn`, it includes turns in which the mirror was not part of a pair.
     turn_in_history: i32,
 }
 
-/// What the records of one site say about its own cluster.
+/// What the state records of one site say about its own cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Unassigned,
@@ -139,8 +146,8 @@ impl Position {
         }
     }
 
-    /// A command also covers topics that were never mirrored to this cluster. Its record applies as
-    /// long as the topic exists.
+    /// Returns the position of a topic that was never mirrored to this cluster. A command can cover
+    /// such a topic too, and its command record applies as long as the topic exists.
     fn without_turn(site: &Site) -> Self {
         let counts =
             |commands: &Commands| commands.own.is_some() && !site.has_lost(commands.topic_id);
@@ -150,8 +157,9 @@ impl Position {
         }
     }
 
-    /// The position for future topics, which have only a command record. If that record has no
-    /// command from this site, the site is their standby.
+    /// Returns the position for topics that are created later. Each site keeps one command record
+    /// for all of them. If that record exists but has no command from this site, the site is their
+    /// standby.
     fn of_new_topics(commands: Option<Commands>) -> Self {
         let is_standby = commands.is_some_and(|commands| commands.own.is_none());
         Self {
@@ -174,6 +182,7 @@ impl Position {
         }
     }
 
+    /// The time of the other site's last command that this site has accepted.
     pub(super) fn seen_ms(&self) -> Option<i64> {
         self.commands?.seen_ms
     }
@@ -204,7 +213,7 @@ impl Position {
     }
 
     /// True if this site has made its cluster active, and the `other` site must have lost its state
-    /// record of the topic.
+    /// record of the topic. `its_state_topic` says whether that site's state topic was recreated.
     pub(super) fn detects_lost_records_of(
         &self,
         other: &Self,
@@ -216,15 +225,19 @@ impl Position {
 
         match its_state_topic {
             StateTopic::Replaced => true,
-            // The other site may have lost its records before this turn, and this site knew that.
+            // The other site still has the state topic that this site knows. Any loss of state
+            // records there happened before this turn, and this site knew of it.
             StateTopic::Same => false,
-            // The turn number alone proves nothing: it may come from an earlier topic of this name.
+            // The other site must have had a state record if it has mirrored the topic before. The
+            // turn number alone does not prove that: it may come from an earlier topic of this
+            // name.
             StateTopic::Unknown => {
                 self.turn > 1 && (self.seen_ms().is_some() || self.turn_in_history > 1)
             }
         }
     }
 
+    /// True if an operator made the copy on this cluster writable manually, without truemirror.
     fn is_released(&self) -> bool {
         self.own().is_some() && self.commands.is_some_and(|commands| commands.is_released)
     }
@@ -244,8 +257,8 @@ impl Position {
         }
     }
 
-    /// `Greater` if this turn is the later one. A turn has no number if it predates the pair, or
-    /// was started outside it.
+    /// Returns `Greater` if this site's turn is later than the `other`'s. A turn has no number (0)
+    /// if it predates the pair, or was started outside it.
     fn order_of_turns(&self, other: &Self) -> Ordering {
         if !self.phase.has_turn() || !other.phase.has_turn() {
             return self.phase.has_turn().cmp(&other.phase.has_turn());
@@ -255,8 +268,9 @@ impl Position {
             return by_number;
         }
 
-        // A failback that recreated the topic restarts the turn count in its history. In that case,
-        // only the later mirror has read the topic that the other one wrote.
+        // Without numbers, the turn counts in the partition histories decide. But a failback that
+        // recreated the topic restarts that count. In that case topic IDs decide: only the later
+        // mirror has read the topic that the other one wrote.
         let has_read = |reader: &Self, writer: &Self| {
             !reader.copied_from.is_zero() && reader.copied_from == writer.copied_into
         };
@@ -287,8 +301,10 @@ impl Positions {
     pub(super) fn of_topic(link: Link, facts: &TopicFacts) -> Self {
         let mut theirs = Position::of_topic(&facts.source, facts.destination.log);
 
-        // A reverse mirror that has since been deleted left a stopped topic, from which this mirror
-        // fails back. If that mirror is running again, it has lost its turns.
+        // The reverse mirror stopped the topic and was then deleted, so its state record is gone.
+        // That still counts as a stop, from which this mirror fails back. It does not count if the
+        // reverse mirror is running again as our pair: it has been set up from scratch, without its
+        // earlier turns.
         if let Some(topic_id) = facts.source.stopped_before_deletion
             && facts.source.record.is_none()
             && link != Link::Mutual
@@ -314,8 +330,8 @@ impl Positions {
 
     fn new(link: Link, ours: Position, theirs: Position) -> Self {
         let theirs = match link {
-            // Nothing is known about the other site. The planner then starts no turn, and issues no
-            // `Standby`.
+            // Nothing is known about the other site. The planner then starts no turn, and does not
+            // permit blocking writes or removing records.
             Link::Unreadable => Position::default(),
             // The other site's turns involve a different cluster, such as this one before it was
             // rebuilt. Its command still shows where the clients are.
@@ -329,21 +345,22 @@ impl Positions {
     }
 
     /// Drops a command for a topic that was never mirrored, if the other site accepted it before
-    /// running its own command for all topics. That site did not have the topic, so it recorded no
-    /// command under this name.
+    /// running its own command for all topics. That site did not have the topic, so its later
+    /// command is only in `all_topics`, not under this topic's name.
     pub(super) fn overridden_by(mut self, all_topics: &Self) -> Self {
         self.ours.drop_command_if_overridden(&all_topics.theirs);
         self.theirs.drop_command_if_overridden(&all_topics.ours);
         self
     }
 
-    /// The cluster that the last command made active. If the other site's records are unavailable,
-    /// this is the last command that this site knows of.
+    /// Returns the cluster that the last command made active. If the other site's state records are
+    /// unavailable, this is the last command that this site knows of.
     pub(super) fn direction(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
 
         match (ours.role(), theirs.role()) {
-            // One of the records is outdated. The site with the later turn is the standby.
+            // Both sites appear to be mirroring, so one state record is outdated. The site with the
+            // later turn is the standby.
             (Role::Standby, Role::Standby) => later_side(ours.turn.cmp(&theirs.turn)).reversed(),
             (Role::Standby, _) => Direction::Source,
             (_, Role::Standby) => Direction::Destination,
@@ -355,6 +372,7 @@ impl Positions {
         }
     }
 
+    /// Returns the direction if both sites have made their cluster active: the later one wins.
     fn between_two_commands(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
         let has_commands = ours.own().is_some() || theirs.own().is_some();
@@ -368,19 +386,22 @@ impl Positions {
         }
     }
 
-    /// The record of this site after a command that sends clients to the destination.
+    /// Returns the command record of this site after a command that sends clients to the
+    /// destination.
     pub(super) fn after_command(&self, cause: PromotionCause, now_ms: i64) -> Commands {
         let Self { ours, theirs, .. } = self;
         let direction = self.direction();
 
-        // In a conflict, each site has read the other's command. Accepting it here would pick a
-        // winner without a dry run.
+        // In a conflict, each site has read the other's command without accepting it. Accepting it
+        // here would make the new command the later one. That would resolve the conflict without a
+        // dry run that shows the operator what is lost.
         let seen_ms = match direction {
             Direction::Conflict => ours.seen_ms(),
             _ => ours.seen_ms().max(theirs.own().map(|last| last.time_ms)),
         };
 
-        // Only a higher turn tells version 0.3.0 that this command is later than its stop.
+        // The other site's stop has no command, as with version 0.3.0. That version compares only
+        // turn numbers, so this command needs a higher turn to count as later than that stop.
         let outbids_stop = direction == Direction::Source
             && self.link.counts_turns()
             && theirs.role() == Role::Active
@@ -392,7 +413,9 @@ impl Positions {
             ours.turn
         };
 
-        // The other site cannot begin a later turn before it has read the end of this turn.
+        // The other site cannot begin a later turn before it has read the end of this turn. So if
+        // this command ends the turn, any stop of a later turn is later than the command.
+        // `later_turn` stores that.
         let ends_turn = outbids_stop || (ours.phase == MirrorPhase::Copying && turn > 0);
         let earlier_ms = ours.commands.and_then(|old| old.own).map(|old| old.time_ms);
         let promotion = Promotion {
@@ -427,7 +450,8 @@ impl Positions {
         }
     }
 
-    /// The generation of [`Self::direction`]; 0 before the first command.
+    /// Returns the generation of [`Self::direction`], a number that grows with each command; 0
+    /// before the first command.
     pub(super) fn generation(&self) -> i64 {
         highest_generation([self.ours.commands, self.theirs.commands])
     }
@@ -448,7 +472,7 @@ fn later_side(order: Ordering) -> Direction {
     }
 }
 
-/// The record of the destination after a command for this topic.
+/// Returns the destination's command record after a command for this topic.
 pub fn topic_after_command(
     link: Link,
     facts: &TopicFacts,
@@ -457,8 +481,9 @@ pub fn topic_after_command(
 ) -> Commands {
     let positions = Positions::of_topic(link, facts);
 
-    // A failover must not approve the removal of stray records that the standby has received since
-    // a switch.
+    // A failover implies approval to remove the records that only the old cluster has. If the topic
+    // is already active here because of a switch, those are stray records that the standby has
+    // received since. A failover must not approve their removal, so it is stored as needless.
     let is_writable_without_failover = positions.direction() == Direction::Destination
         && positions
             .ours
@@ -486,7 +511,8 @@ pub fn new_topics_after_command(
 ) -> Commands {
     let mut commands = Positions::of_new_topics(snapshot).after_command(cause, now_ms);
 
-    // The numbers in this record do not count a mirror's turns, so they prove nothing about a stop.
+    // The `turn` of this command record does not count a mirror's turns, so it cannot show that a
+    // stop is later than the command.
     if let Some(own) = &mut commands.own {
         own.later_turn = None;
     }

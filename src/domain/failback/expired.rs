@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use super::history::History;
 
-/// The offsets of a partition that neither cluster has any more. `last_turn` describes the period
-/// of mirroring that the failover ended. `log_start` is the former active cluster's log start
-/// offset, before the reverse mirror has advanced it.
+/// Returns the offsets of a partition that neither cluster has any more. `last_turn` describes the
+/// period of mirroring that the failover ended. `log_start` is the former active cluster's log
+/// start offset, read before mirroring back to that cluster has advanced it.
 pub fn expired_offsets(last_turn: Option<History>, log_start: i64) -> Option<Range<i64>> {
-    // A partition that was never mirrored was added just before the failover.
+    // Without a `last_turn`, the partition was added just before the failover, and none of it was
+    // mirrored.
     let copied_end = last_turn.map_or(0, |turn| turn.copied_end);
     (copied_end < log_start).then_some(copied_end..log_start)
 }
@@ -19,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_offsets_after_the_end_of_the_copy_are_lost() {
+    fn only_expired_offsets_that_were_never_mirrored_count_as_lost() {
         let turn = Some(History {
             copied_end: 100,
             ..History::unknown(Default::default())

@@ -1,9 +1,9 @@
 //! The decision logic of `truemirror follow`, which keeps a shared address, such as a DNS name,
-//! pointed at the active cluster of a pair.
+//! pointed at the active one of two clusters that mirror to each other.
 //!
-//! The caller polls both sites. Each answer names a cluster and has a *generation*, which grows
-//! with every switch or failover. The follower keeps the answer with the highest generation, so an
-//! outdated site cannot move clients back.
+//! The caller polls the truemirror processes of both clusters (the *sites*). Each answer names a
+//! cluster and has a *generation*, which grows with every switch or failover. The follower keeps
+//! the answer with the highest generation, so an outdated site cannot move clients back.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +27,7 @@ pub struct Choice<C> {
 pub enum FollowerStatus {
     /// Nothing contradicts the choice, which includes the case that no site responds.
     Settled,
+    /// A switch or failover is in progress.
     Moving,
     /// An operator must choose a cluster.
     Conflict,
@@ -68,7 +69,8 @@ impl<C: Clone + Ord> Follower<C> {
             return FollowerStatus::Conflict;
         }
 
-        // One site can be outdated. If both disagree with the choice, a generation was lost.
+        // A single site that names another cluster with a lower generation is just outdated. If
+        // both sites do, they have lost the generation of our choice, and an operator must decide.
         let dissenters: BTreeSet<&C> = answers
             .iter()
             .filter(|one| named_choice(one).is_some_and(|named| named.cluster != best.cluster))
@@ -101,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_higher_generation_changes_the_choice() {
+    fn the_followed_cluster_changes_only_for_an_answer_from_a_later_switch_or_failover() {
         use FollowerStatus::{Conflict, Moving, Settled};
         let (east, west) = (State::Active("east"), State::Active("west"));
 

@@ -3,15 +3,17 @@
 //!
 //! A *turn* is one period of mirroring a partition in one direction. It begins with a comparison of
 //! both logs, and ends with a *stop*: the switch or failover that makes the copy writable. The
-//! partition's *owner*, the process that mirrors it, records the turn in the destination's state
-//! topic. The newest turn on either cluster shows which records both logs have.
+//! partition's *owner*, the process that mirrors it, stores the turn as a `History` in the
+//! destination's state topic. The newest turn on either cluster shows which records both logs have.
+//! The offsets of a `History` divide the destination's log like this:
 //!
 //! ```text
 //!  log start      written_from            copied_end        log_end
 //!      │ there before │ written by the mirror │ control records │ written by clients
 //! ```
 //!
-//! Most stops write no control record, so `copied_end` equals `log_end`.
+//! A stop may append control records of its own. Most stops write none, so `copied_end` equals
+//! `log_end`.
 
 use crate::failback::recreate::OnDivergence;
 use crate::records::align::CommonRecords;
@@ -21,8 +23,8 @@ use crate::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
 use crate::types::{LeaderEpoch, TopicId};
 
 impl History {
-    /// The turn of a version that recorded only the log end of its stop. That version ended the
-    /// log with one control record.
+    /// Builds a turn from the state of an older truemirror version, which stored only the log end
+    /// of its stop. That version ended the log with one control record.
     pub fn of_last_mirror(ids: (TopicId, TopicId), last: LastMirrorEpochsValue) -> Self {
         let log_end = last.last_mirror_offset.max(0);
         Self {
@@ -35,8 +37,9 @@ impl History {
 }
 
 impl CommonRecords {
-    /// Uses the newest of these turns. Two turns can have the same number if a mirror could not
-    /// read the other state topic.
+    /// Derives the common records from the newest of these turns. Two turns can have the same
+    /// number if a mirror could not read the other cluster's state topic. A turn that is still
+    /// running then wins, and after that the one that copied more.
     pub fn of(facts: impl IntoIterator<Item = AuthoredTurn>) -> Self {
         let order =
             |fact: &AuthoredTurn| (fact.history.round, fact.goes_on(), fact.history.copied_end);
@@ -50,8 +53,9 @@ impl CommonRecords {
         }
     }
 
-    /// Adds the adopted offset of the partition's state, unless it is about an earlier turn or
-    /// another topic.
+    /// Sets `adopted_below` from the partition's `state`, unless that value is about an earlier
+    /// turn or another topic. It is the offset below which the destination already had records when
+    /// this mirror became its only writer.
     pub fn with_state(self, state: &PartitionValue) -> Self {
         let is_compared = match state.state {
             PartitionState::Stopped => false,
@@ -72,8 +76,9 @@ impl CommonRecords {
             .map(|fact| fact.history)
     }
 
-    /// The destination's log may start as late as this offset even if the source's starts earlier,
-    /// because the destination applied its own retention between two turns.
+    /// Returns the highest log start offset that the destination may have even if the source's log
+    /// starts earlier. The destination applies its own retention between two turns, and may have
+    /// deleted the records below it.
     pub fn removable_below(self) -> i64 {
         match self.running() {
             Some(running) if running.round > 1 => running.written_from.min(running.copied_end),
@@ -82,8 +87,8 @@ impl CommonRecords {
         }
     }
 
-    /// Below this offset clients wrote to the destination, so its log may have aborted
-    /// transactions.
+    /// Returns the offset below which clients may have written to the destination. Its log may have
+    /// aborted transactions there.
     pub fn written_by_clients_below(self) -> i64 {
         match (self.running(), self.fact) {
             (Some(running), _) => running.written_from,
@@ -101,8 +106,9 @@ impl CommonRecords {
     }
 
     /// True if the newest turn copied the destination to the source, was stopped, and is not known
-    /// to have copied `offset`. The source's cleaner may have removed another record there: the
-    /// control record of this stop, a record of its clients, or one of a copy that differed.
+    /// to have copied `offset`. If the source has no record at that offset, this does not prove
+    /// that it once had the destination's record. Its log cleaner may have removed a different one:
+    /// the control record of this stop, a record of its clients, or one of a copy that differed.
     #[doc(hidden)]
     pub fn is_after_reverse_stop(self, offset: i64) -> bool {
         self.reverse_stop().is_some_and(|end| offset >= end)
@@ -125,9 +131,10 @@ impl CommonRecords {
     }
 }
 
-/// The partitions of a topic that were stopped on the destination, with their log end offsets at
-/// that time. `None` if the policy removes a stop's control records immediately, because a later
-/// deletion would come without a warning.
+/// Returns the partitions of a topic that were stopped on the destination, with their log end
+/// offsets at that time. The caller needs them to decide whether mirroring may continue although a
+/// stop's control record is still in the log. Returns `None` if the policy repairs topics: the
+/// control record is then removed at once, because a later deletion would come without a warning.
 pub fn stopped_ends(topic: &[CommonRecords], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
     if policy != OnDivergence::Fail {
         return None;
@@ -149,7 +156,8 @@ pub fn behind_stop(offset: i64) -> String {
     )
 }
 
-/// The offset up to which the owner of a partition knows that both logs are identical.
+/// What the owner of a partition knows about the current turn: mainly the offset up to which both
+/// logs are identical.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnTurn {
     /// The current turn. `None` until this owner has compared both logs.
@@ -161,8 +169,8 @@ pub struct OwnTurn {
 }
 
 impl OwnTurn {
-    /// Both logs were compared. `ends` has the offset below which they are equal, and the end of
-    /// the destination's log.
+    /// Called when both logs have been compared. Starts a turn, or continues the running one.
+    /// `ends` has the offset below which the logs are equal, and the end of the destination's log.
     pub fn compared(
         &mut self,
         ids: (TopicId, TopicId),
@@ -192,8 +200,9 @@ impl OwnTurn {
         });
     }
 
-    /// The destination has acknowledged the offsets below `end`. Without new offsets, the epoch of
-    /// the comparison still holds.
+    /// Called when the destination has acknowledged the offsets below `end`. If no offsets were
+    /// added, `source_epoch` is ignored, and the leader epoch that the comparison found stays
+    /// valid.
     pub fn acknowledged(&mut self, end: i64, source_epoch: LeaderEpoch) {
         if !self.is_final
             && let Some(turn) = &mut self.turn
@@ -210,14 +219,15 @@ impl OwnTurn {
         self.is_final = true;
     }
 
-    /// The logs differ at `offset`.
+    /// Called when the logs are found to differ at `offset`. Lowers `copied_end` to it.
     pub fn differs_at(&mut self, offset: i64) {
         if let Some(turn) = &mut self.turn {
             turn.copied_end = turn.copied_end.min(offset);
         }
     }
 
-    /// A stop has found the end of the destination's log, without a comparison.
+    /// Called when a stop has read the end of the destination's log without comparing the logs.
+    /// Freezes `copied_end`, at `end` or below.
     pub fn found_end(&mut self, end: i64) {
         self.finish();
         self.end_before_stop.get_or_insert(end);
@@ -230,8 +240,9 @@ impl OwnTurn {
         self.turn.filter(|turn| turn.ids() == ids)
     }
 
-    /// The turn after a stop at `log_end`. `recorded` is the last turn of this mirror in the
-    /// state topic. `was_copying` is true if the stop began in MIRRORING.
+    /// Returns the turn to store after a stop at `log_end`. `recorded` is the last turn of this
+    /// mirror in the state topic. `was_copying` is true if the partition was in state MIRRORING
+    /// when the stop began.
     pub fn stopped(
         &self,
         ids: (TopicId, TopicId),
@@ -252,7 +263,8 @@ impl OwnTurn {
         }
     }
 
-    /// The turn that this owner stops without having compared both logs.
+    /// Returns the turn to end if this owner stops the partition without having compared both logs.
+    /// It is based on the turn that an earlier owner has stored.
     fn turn_of_earlier_owner(
         &self,
         ids: (TopicId, TopicId),
@@ -265,8 +277,9 @@ impl OwnTurn {
         match self.end_before_stop {
             // Nothing was appended since the turn was recorded, so its epoch still holds.
             Some(end) if end == recorded.copied_end => recorded,
-            // An earlier owner copied up to here. Without the epoch, a later comparison must prove
-            // it.
+            // An earlier owner copied up to here after it last stored the turn. The source's leader
+            // epoch at this offset is unknown, so a later comparison must prove that the logs
+            // match.
             Some(end) if was_copying && end > recorded.written_from => History {
                 copied_end: end,
                 source_epoch: LeaderEpoch::NONE,
@@ -300,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_history_defines_the_common_records_even_if_it_is_shorter() {
+    fn the_latest_mirroring_period_defines_the_common_records_even_if_it_copied_fewer() {
         let fact = |author, round, copied_end, log_end| AuthoredTurn {
             history: history(round, 0, copied_end, log_end),
             author,
@@ -321,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn own_retention_and_client_writes_affect_only_offsets_before_mirroring_began() {
+    fn retention_and_client_writes_on_the_destination_affect_only_offsets_before_mirroring() {
         for (shared, removable_below, clients_below) in [
             (CommonRecords::default(), 0, 0),
             (
@@ -354,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn mirroring_no_records_keeps_the_leader_epoch_from_the_log_comparison() {
+    fn the_source_epoch_found_by_comparing_the_logs_is_kept_if_nothing_is_mirrored_after() {
         let mut own = OwnTurn::default();
         own.compared(IDS, CommonRecords::default(), (50, 50), EPOCH);
         own.acknowledged(50, LeaderEpoch::NONE);
@@ -363,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_of_control_records_written_by_a_stop_are_recognized() {
+    fn offsets_of_control_records_written_when_mirroring_stopped_are_recognized() {
         for (history, offsets) in [
             (history(1, 0, 50, Some(50)), vec![]),
             (history(1, 0, 50, Some(52)), vec![50, 51]),
@@ -378,19 +391,20 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_records_the_last_mirrored_offset_not_the_log_end() {
+    fn stopping_mirroring_stores_the_last_mirrored_offset_rather_than_the_log_end() {
         let mut own = OwnTurn::default();
         let before = after(Author::Reverse, history(4, 0, 10, Some(11)));
         own.compared(IDS, before, (10, 10), LeaderEpoch(1));
         own.acknowledged(30, EPOCH);
-        // Resuming does not start a new turn.
+        // Comparing the logs again, as after an error, does not start a new turn.
         let before = CommonRecords {
             adopted_below: Some(10),
             ..before
         };
         own.compared(IDS, before, (30, 30), EPOCH);
         assert_eq!(own.round(IDS), Some(history(5, 10, 30, None)));
-        // The stop leaves out an open transaction, resumes, and writes its control record.
+        // The stop leaves out an open transaction, compares the logs again, and writes its control
+        // record.
         own.finish();
         own.acknowledged(40, EPOCH);
         own.compared(IDS, before, (40, 40), EPOCH);
@@ -400,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_without_a_log_comparison_records_only_offsets_known_to_be_mirrored() {
+    fn stopping_without_comparing_the_logs_stores_only_offsets_known_to_be_mirrored() {
         let recorded = history(2, 10, 20, None);
         let unproved = History {
             source_epoch: LeaderEpoch::NONE,

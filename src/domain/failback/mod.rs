@@ -1,6 +1,7 @@
 //! The decisions behind failback, that is, mirroring back to a cluster that has an older copy of a
-//! topic: which cluster of a pair is active, who wrote which offsets, and how `on_divergence`
-//! repairs a diverged topic. Nothing here changes a cluster.
+//! topic: which of the two clusters is active, who wrote which offsets, and how a topic that
+//! differs from its source is repaired under the `on_divergence` setting. Nothing here changes a
+//! cluster.
 
 pub mod active;
 pub mod direction;

@@ -16,6 +16,7 @@ const NAMED: usize = 5;
 #[derive(Clone, Debug)]
 pub struct Names {
     pub mirror: Arc<str>,
+    /// The name of the mirror in the opposite direction.
     pub pair: Arc<str>,
     pub state_topic: Arc<str>,
     /// The name of the source, or a bootstrap server.
@@ -39,7 +40,7 @@ impl Names {
         }
     }
 
-    /// Says how to start the processes of this mirror.
+    /// Returns the instruction for starting the processes of this mirror.
     pub fn run_step(&self) -> String {
         let site = &self.destination;
         if self.is_one_file {
@@ -53,7 +54,7 @@ impl Names {
         )
     }
 
-    /// Why the two mirrors do not work as a pair, and how to fix it.
+    /// Returns why the two mirrors do not work as a pair, and how to fix it. `None` if they do.
     pub fn fault(&self, link: Link) -> Option<(String, String)> {
         let Self {
             mirror,
@@ -97,8 +98,9 @@ impl Names {
         })
     }
 
-    /// Why the mirror does not copy a topic. `start` says how to start it at one of the two
-    /// mirrors, such as "run truemirror start ...".
+    /// Returns the message that explains why the mirror does not copy a topic. Given the name of
+    /// either mirror, `start` returns the instruction for starting the topic there, such as "run
+    /// truemirror start ...".
     pub fn reason(&self, reason: WaitCause, start: impl Fn(&Arc<str>) -> String) -> String {
         let Self {
             mirror,
@@ -151,7 +153,8 @@ impl Names {
         }
     }
 
-    /// The lines that explain how to resolve a conflict. `start` is as in [`Self::reason`].
+    /// Returns the lines that explain how to resolve a conflict, in which both clusters were made
+    /// active. `start` is as in [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
         const MOVE_CLIENTS: &str = "move all clients to one cluster, then run one of these \
                                     commands. Each one shows what it will remove and prompts for \
@@ -173,8 +176,8 @@ impl Names {
         [MOVE_CLIENTS.to_owned(), first, second]
     }
 
-    /// For each cluster: the step that makes it active. They are
-    /// sorted, so both sites show the same text.
+    /// Returns, for each cluster, the instruction that makes it active. They are sorted, so the
+    /// text is the same at both clusters.
     pub fn starts(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 2] {
         let mut lines = [
             format!("if clients use {}, {}", self.source, start(&self.mirror)),
@@ -184,7 +187,7 @@ impl Names {
         lines
     }
 
-    /// Why `truemirror start` must not start a topic.
+    /// Returns the error for `truemirror start` on a topic that is mirrored in the other direction.
     pub fn refusal(&self) -> String {
         let source = &self.source;
         let flags = if self.is_one_file {
@@ -203,7 +206,8 @@ impl Names {
         Some(format!("{fault}; {remedy}"))
     }
 
-    /// `start` says how to start some topics at one of the two mirrors.
+    /// Summarizes the pair for the status output. `start` returns the instruction for starting the
+    /// given topics in the given mirror.
     pub fn status(
         &self,
         plan: &Plan,

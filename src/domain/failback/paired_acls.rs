@@ -1,8 +1,9 @@
-//! Computes the ACL changes for one mirror of a pair, where both mirrors sync ACLs in opposite
-//! directions. The cluster on which a topic is active is authoritative for that topic's ACLs.
+//! Computes the ACL changes for one mirror of a pair: two mirrors that sync ACLs between the same
+//! clusters in opposite directions. The cluster on which a topic is active (used by clients) is
+//! authoritative for that topic's ACLs.
 //!
-//! The mirrors record in the state topic each selected ACL that both clusters have. If a recorded
-//! ACL is missing on an active cluster, it must have been revoked there.
+//! The mirrors record in the state topic each ACL that their filter selects and that both clusters
+//! have. If a recorded ACL is missing on an active cluster, it must have been revoked there.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +41,9 @@ impl PairedAcls {
             .map(|topics| !topics.is_empty())
     }
 
-    /// Like [`AclChanges::between`]. `own` also has existing ACLs.
+    /// Like [`AclChanges::between`]. `owned` are the ACLs that this mirror has recorded, and `own`
+    /// in the result are those to record. Here `own` also includes ACLs that the destination
+    /// already has.
     pub fn changes(
         &self,
         source: &BTreeSet<AclRule>,
@@ -58,8 +61,8 @@ impl PairedAcls {
             let is_recorded = is_owned || (is_selected && self.theirs.contains(rule));
             let decides = self.deciders(rule);
 
-            // An ACL that the filter no longer selects may be an original, so only its state record
-            // is deleted.
+            // A recorded ACL that the filter no longer selects may be the original rather than our
+            // copy. So it stays on the cluster, and only its state record is deleted.
             if is_owned && !is_at_source && !(is_at_destination && is_selected) {
                 changes.forget.insert(rule.clone());
                 continue;
@@ -77,8 +80,9 @@ impl PairedAcls {
                 (true, true) if !is_owned && !may_be_fence(rule) => {
                     changes.own.insert(rule.clone());
                 }
-                // The other mirror would mistake a recorded ACL that does not exist yet for a
-                // revoked one.
+                // Both clusters are authoritative. The ACL is created now, and recorded only once
+                // it exists. Otherwise the other mirror could see it recorded but missing, and
+                // mistake it for a revoked one.
                 (true, false) if decides.destination && !is_recorded => {
                     changes.create.insert(rule.clone());
                 }

@@ -3,7 +3,9 @@
 //! truncated to the records that the source has. This file only picks the next step.
 //!
 //! An *owner* is a process that mirrors some of the topic's partitions. The *coordinator* is the
-//! process that runs the repair, and its *mark* is a flag in the topic's state record.
+//! truemirror process that runs the repair, and its *mark* is a flag in the topic's state record.
+//! They communicate through state records in truemirror's state topic. FAILED and LOG_TRUNCATION
+//! (compare both logs, then start mirroring) are partition states, and X and Y are topic IDs.
 //!
 //! ```text
 //! an owner     writes FAILED: topic X differs at offset n
@@ -41,7 +43,8 @@ pub enum OnDivergence {
 }
 
 impl OnDivergence {
-    /// Gives a `difference` the remedy of this policy, and the code of its repair.
+    /// Adds this policy's remedy to the reason for a `difference`. If the policy repairs topics, it
+    /// also sets the reason code of that repair.
     pub(crate) fn explain(self, difference: Reason) -> Reason {
         let reason = difference.with_remedy(self.remedy());
         match self {
@@ -51,7 +54,7 @@ impl OnDivergence {
         }
     }
 
-    /// The remedy, for the end of a FAILED reason.
+    /// The remedy that is shown at the end of a FAILED partition's reason.
     pub const fn remedy(self) -> &'static str {
         match self {
             Self::Fail => {
@@ -97,7 +100,8 @@ impl PresentRepair<'_> {
     pub fn reason(&self, recorded: Reason, divergence: Option<Divergence>) -> Reason {
         let mut reason = recorded.without_repair();
 
-        // A partition that only waits for another one has no remedy.
+        // A partition that failed only because another partition of the topic differs has a
+        // negative offset. It gets no remedy of its own.
         if divergence.is_some_and(|divergence| divergence.offset >= 0) {
             let difference = Reason {
                 remedy: None,
@@ -130,7 +134,7 @@ impl PresentRepair<'_> {
 pub struct Inputs<'a> {
     /// The policy in the configuration of the coordinator.
     pub policy: OnDivergence,
-    /// The desired state.
+    /// Whether the operator wants the topic mirrored, paused or stopped.
     pub desired: DesiredState,
     /// The topic id of the mark, if the topic is marked.
     pub marked: Option<TopicId>,
@@ -171,14 +175,15 @@ pub enum Next {
     },
     /// Create the topic again.
     Create,
-    /// Record the id of the new topic, without a mark.
+    /// Store the id of the recreated topic in its state record, and remove the mark.
     Take {
         /// The new id.
         topic_id: TopicId,
     },
 }
 
-/// The next step. Ignores topics without an id, because the old topic would look like the new one.
+/// Returns the coordinator's next step. Topics without an id are never repaired, because the old
+/// topic could not be told from the new one.
 pub fn next(inputs: &Inputs<'_>) -> Next {
     let may_repair =
         inputs.policy != OnDivergence::Fail && inputs.desired == DesiredState::Mirroring;
@@ -214,7 +219,7 @@ pub fn next(inputs: &Inputs<'_>) -> Next {
 }
 
 fn begin(topic_id: TopicId, partitions: &[(i32, PartitionValue)]) -> Next {
-    // A running stop must end first.
+    // A switch or failover that is stopping a partition must complete first.
     let stopping = |value: &PartitionValue| value.state == PartitionState::Stopping;
     if partitions.iter().any(|(_, value)| stopping(value)) {
         return Next::Nothing;
@@ -234,7 +239,7 @@ fn begin(topic_id: TopicId, partitions: &[(i32, PartitionValue)]) -> Next {
     Next::Nothing
 }
 
-/// The divergence in the record of a FAILED partition.
+/// Returns the divergence in a partition's state record, if the partition is FAILED.
 pub fn divergence(value: &PartitionValue) -> Option<Divergence> {
     if value.state != PartitionState::Failed {
         return None;
@@ -242,9 +247,9 @@ pub fn divergence(value: &PartitionValue) -> Option<Divergence> {
     value.divergence
 }
 
-/// True if a failed or waiting partition must start again, because the topic was recreated, or is
-/// no longer marked. `destination_topic_id` is the current id, and `remembered` is the id in the
-/// coordinator's record.
+/// True if a FAILED partition must start again: either the topic was recreated, or the partition
+/// only failed to wait for a repair, and the topic is no longer marked. `destination_topic_id` is
+/// the current id, and `remembered` is the id in the coordinator's state record of the topic.
 pub fn begins_anew(
     value: &PartitionValue,
     destination_topic_id: TopicId,
@@ -480,7 +485,7 @@ mod tests {
     /// The coordinator crashes between any two steps, and owners react late. In the end there is a
     /// new topic, the old one was deleted once, and no owner had requests in flight at that time.
     #[test]
-    fn a_new_coordinator_finishes_an_interrupted_topic_recreation() {
+    fn another_process_completes_a_topic_recreation_that_a_crash_interrupted() {
         for crash_before in 0..6 {
             let mut partitions = all_of(&[in_state(PartitionState::Mirroring), failed(X, 7)]);
             let mut marked = None;

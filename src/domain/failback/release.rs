@@ -1,10 +1,10 @@
 //! Detects a *release*: an operator has made a mirrored topic writable without truemirror, using
 //! the runbook's last-resort procedure.
 //!
-//! That procedure removes all the config overrides that truemirror sets on a mirrored topic. A
-//! mirror in a pair therefore sets three of them explicitly, even if the broker default has the
-//! same value. These are the *signs*: an administrator who changes a single config does not remove
-//! all three.
+//! That procedure removes all the config overrides that truemirror sets on a mirrored topic. If two
+//! clusters mirror to each other, truemirror therefore sets three overrides explicitly, even if the
+//! broker default has the same value. These are the *signs*: an administrator who changes a single
+//! config does not remove all three.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manual_release_is_detected_only_if_all_three_overrides_are_removed() {
+    fn a_topic_counts_as_made_writable_by_hand_only_if_all_three_overrides_are_removed() {
         let [compression, timestamps, bytes] = SIGNS;
         let rows: [(&[_], &[_], bool); 6] = [
             (&SIGNS, &[], false),

@@ -15,12 +15,14 @@ pub struct DivergenceFacts {
     pub adopted_below: Option<i64>,
     /// The partition's end offset after an earlier repair, since mirroring in this direction began.
     pub repaired_end: Option<i64>,
-    /// The number of offsets in this topic that the reverse mirror's initial copy never received.
+    /// The number of offsets that were never copied when this topic was first mirrored in the
+    /// opposite direction, to what is now the source.
     pub never_copied: i64,
 }
 
-/// Why a repair keeps a topic with `records` that only the standby has. The text names
-/// the possible causes, because only an operator can tell which cluster is right.
+/// Returns the message for a repair that nobody has approved, and that would remove this many
+/// `records` from the standby. It names the possible causes, because only an operator can tell
+/// which cluster is right.
 pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
     let BySide {
         source,
@@ -44,7 +46,8 @@ pub enum RepairGuard {
     WrittenAgain,
     /// No switch or failover has made the destination the standby for this topic.
     NoCommand,
-    /// The destination topic is the original, and its initial copy is missing this many offsets.
+    /// The destination topic is the original. The source began as a copy of it, and never received
+    /// this many of its offsets.
     Original(i64),
 }
 
@@ -100,14 +103,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_stale_standby_is_repaired_and_only_once() {
+    fn only_a_stale_standby_is_repaired_automatically_and_only_once() {
         use RepairGuard::{Original, WrittenAgain};
         for (is_of_client, adopted_below, repaired_end, never_copied, wanted) in [
             (true, None, None, 0, None),
             (true, Some(0), None, 0, None),
             (true, None, None, 3, Some(Original(3))),
             (true, None, Some(5), 0, Some(WrittenAgain)),
-            // The second truncation of one repair, and a source that loses its tail again.
+            // Still allowed: a second truncation within one repair (below `repaired_end`), and a
+            // source that loses its tail again (the record is not a client's).
             (true, None, Some(6), 3, None),
             (false, Some(0), Some(0), 0, None),
         ] {

@@ -1,9 +1,11 @@
-//! The input of `planner`, which decides which cluster of a pair is active: the raw facts about
-//! both sites at one moment, from their topic listings and state topics.
+//! The input of `planner`, which decides which cluster of a pair (two mirrors in opposite
+//! directions) is active. It has the raw facts about both clusters at one moment, from their topic
+//! metadata and from the state topic that truemirror keeps on each.
 //!
 //! A snapshot is taken from the viewpoint of one mirror. The destination's state topic has this
-//! mirror's records, and the source's has those of the reverse mirror. A *command* is a switch or
-//! failover, and a *turn* is a period in which one mirror replicates a topic.
+//! mirror's state records, and the source's has those of the reverse mirror. A *command* is a
+//! switch or failover. It *stops* a topic, which ends mirroring and makes the copy writable. A
+//! *turn* is a period in which one mirror replicates a topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +19,12 @@ use crate::types::TopicId;
 /// How the reverse mirror relates to this one, according to the source's state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Link {
-    /// The source's state topic has not been read, so all of its records are unknown.
+    /// The source's state topic has not been read, so all of its state records are unknown.
     Unreadable,
-    /// The source has no state topic, or no record of the reverse mirror.
+    /// The source has no state topic, or no state record of the reverse mirror.
     NeverRan,
-    /// The reverse mirror does not name this one as its pair. This mirror then starts only once, as
-    /// a manual failback.
+    /// The reverse mirror does not name this one as its pair. This mirror then starts a topic
+    /// automatically only once, as in a failback that was set up manually.
     OneSided,
     /// Both mirrors name each other.
     Mutual,
@@ -32,8 +34,8 @@ pub enum Link {
 }
 
 impl Link {
-    /// The link between `mirror` and the reverse mirror with the record `pair`. `destination` is
-    /// the cluster ID of the mirror's destination.
+    /// Returns the link between `mirror` and the reverse mirror, whose state record is `pair`.
+    /// `destination` is the cluster ID of the mirror's destination.
     pub fn of(mirror: &str, destination: Option<&str>, pair: Option<&MirrorValue>) -> Self {
         let Some(pair) = pair else {
             return Self::NeverRan;
@@ -55,16 +57,16 @@ impl Link {
     }
 }
 
-/// A topic in the listing of one cluster.
+/// What the metadata of one cluster shows about a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Log {
-    /// The cluster was not listed.
+    /// The cluster's topics have not been listed.
     #[default]
     Unknown,
     Absent,
     Listed {
         id: TopicId,
-        /// Whether the topic ever had a record; `None` if its ends were not read.
+        /// Whether the topic ever had a record; `None` if its end offsets were not read.
         is_written: Option<bool>,
     },
 }
@@ -77,7 +79,7 @@ impl Log {
         }
     }
 
-    /// An absent topic has no records.
+    /// Whether the topic ever had a record; `None` if that is unknown. False for an absent topic.
     pub fn is_written(self) -> Option<bool> {
         match self {
             Self::Unknown => None,
@@ -87,32 +89,34 @@ impl Log {
     }
 }
 
-/// One cluster's topic, and the records about it in the state topic of that cluster.
+/// One cluster's topic, and the state records about it in the state topic of that cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
     pub log: Log,
-    /// The record of the mirror into this cluster.
+    /// The topic's state record, written by the mirror into this cluster.
     pub record: Option<TopicValue>,
     pub commands: Option<Commands>,
-    /// The coordinators are removing the record.
+    /// truemirror is in the process of removing that state record.
     pub is_ended: bool,
     /// The first partition has a recorded state.
     pub has_partitions: bool,
-    /// The number of the last turn in the history of the first partition; 0 without a history.
+    /// The number of the last turn that is stored for the topic's first partition; 0 if none is
+    /// stored.
     pub turn_in_history: i32,
-    /// The topic that a deleted mirror of the same name has stopped.
+    /// The topic's ID, if an earlier mirror of the same name stopped the topic and was then
+    /// deleted.
     pub stopped_before_deletion: Option<TopicId>,
     /// The last stop of the topic was a planned switch.
     pub was_switched: bool,
-    /// The mirror into this cluster has noted that it no longer mirrors the topic.
+    /// The mirror into this cluster has stored that it no longer mirrors the topic.
     pub is_unmirrored: bool,
     /// A failover has made the topic active here after the other cluster had deleted it.
     pub is_revived: bool,
 }
 
 impl Site {
-    /// True if the record belongs to an earlier topic of this name, or does not have the listed
-    /// topic's ID. It cannot carry a command in that case.
+    /// True if the topic exists, but the state record is missing, belongs to an earlier topic of
+    /// this name, or lacks the topic's ID. A command cannot be tied to that state record then.
     pub fn has_unrecorded_topic(&self) -> bool {
         let listed = self.log.id().filter(|id| !id.is_zero());
         let recorded = self
@@ -122,8 +126,8 @@ impl Site {
         listed.is_some() && listed != recorded
     }
 
-    /// True if the mirror into this cluster has copied the topic while its original had no id. Such a
-    /// turn leaves states of partitions, but no history.
+    /// True if the mirror into this cluster has copied the topic while its original had no id. Such
+    /// a turn stores the states of the partitions, but not the turn itself.
     pub(super) fn has_copied_without_id(&self) -> bool {
         let lacks_id = self
             .record
@@ -132,13 +136,14 @@ impl Site {
         lacks_id && self.has_partitions && self.turn_in_history == 0
     }
 
-    /// True if the cluster is listed, and no longer has the topic with this id.
+    /// True if the cluster's topics are known, and it no longer has the topic with this id.
     pub(super) fn has_lost(&self, id: TopicId) -> bool {
         self.log != Log::Unknown && is_gone(id, self.log.id())
     }
 }
 
-/// Whether a copy still has the configs that truemirror has set. See [`release`](super::release).
+/// Whether a copy still has the config overrides that truemirror sets on mirrored topics. Their
+/// removal means that an operator has made it writable manually. See [`release`](super::release).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HeldConfigs {
     /// They are in force, or were never set in this turn.
@@ -153,16 +158,18 @@ pub enum HeldConfigs {
 pub struct TopicFacts {
     pub source: Site,
     pub destination: Site,
-    /// The mirror selects the name, and a listing has it.
+    /// The mirror's topic filter selects the name, and a cluster has the topic.
     pub is_selected: bool,
     pub held_configs: HeldConfigs,
     /// `truemirror start` began this turn.
     pub is_chosen: bool,
-    /// The topic has a [permit](crate::state_topic::permit::RepairPermit) at the destination.
+    /// An [approval](crate::state_topic::permit::RepairPermit) to remove the topic's diverged
+    /// records is stored at the destination.
     pub has_permit: bool,
     /// The cluster that stays active, if `truemirror finish` has ended the mirroring.
     pub finished_on: Option<Side>,
-    /// Neither site selects the name, and both keep the topics that they deselect.
+    /// Neither mirror's topic filter selects the name, and both are configured to keep the topics
+    /// that they no longer select.
     pub is_deselected: bool,
 }
 
@@ -202,19 +209,20 @@ impl Direction {
 pub struct Snapshot {
     pub link: Link,
     pub topics: BTreeMap<Arc<str>, TopicFacts>,
-    /// The command records of both sites for future topics.
+    /// The commands that each site has stored for topics that are created later.
     pub source_commands: Option<Commands>,
     pub destination_commands: Option<Commands>,
     /// The cluster that clients use at the first start. Only a configuration file that describes
     /// both sites names it.
     pub first_active: Direction,
-    /// The mirror runs a switch of all topics that has not stopped them yet.
+    /// This mirror is running a switch of all topics, which has not stopped them yet.
     pub is_switching_all: bool,
     pub state_topics: BySide<StateTopic>,
 }
 
 impl Snapshot {
-    /// The generation for an operator's choice of a cluster at this time.
+    /// Returns the generation for an operator's choice of the active cluster at this time.
+    /// Generations order such choices, so it is higher than any stored one.
     pub fn next_generation(&self, now_ms: i64) -> i64 {
         let of_topics = self
             .topics
@@ -227,10 +235,11 @@ impl Snapshot {
     }
 }
 
-/// The state topic of one site, compared with the topic id that the other site has noted for it.
+/// Whether one site's state topic still has the topic id that the other site has stored for it. A
+/// replaced state topic has lost its state records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StateTopic {
-    /// There is no note, no listing or no topic id.
+    /// No id is stored, the cluster's topics were not listed, or the topic has no id.
     #[default]
     Unknown,
     Same,

@@ -20,7 +20,7 @@ pub struct PendingMarker {
     pub partition: TopicPartition,
 }
 
-/// Records that have no marker yet, as the leader of their partition lists them.
+/// Records of a transaction that has no marker yet, as the leader of their partition lists them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UndecidedRecords {
     pub partition: TopicPartition,
@@ -39,21 +39,22 @@ pub enum Transactions {
     Unlisted(Vec<UndecidedRecords>),
 }
 
-/// Assesses the transactions of `topic`. `pending` has the markers of all topics.
+/// Decides whether transactions prevent a repair of `topic`. `pending` has the markers of all
+/// topics.
 pub fn judge(
     topic: &str,
     pending: &[PendingMarker],
     undecided: &[UndecidedRecords],
 ) -> Transactions {
-    // The coordinator can know the producer by a later transaction, which ends only the partitions
-    // that it has added.
+    // The producer ID alone is not enough. The coordinator may list the producer because of a later
+    // transaction, which writes markers only to the partitions that it has added.
     let gets_marker = |records: &UndecidedRecords| {
         pending.iter().any(|marker| {
             marker.producer_id == records.producer_id && marker.partition == records.partition
         })
     };
 
-    // These come first, because an operator has to act.
+    // Hanging transactions are reported before open ones, because an operator has to act.
     let mut unlisted = undecided.to_vec();
     unlisted.retain(|records| !gets_marker(records));
     if !unlisted.is_empty() {
@@ -71,7 +72,8 @@ pub fn judge(
         .map_or(Transactions::Ended, Transactions::Open)
 }
 
-/// A failed comparison, as a mirror records it.
+/// A failed comparison of the source and destination logs, as a mirror stores it in the partition's
+/// state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedFailure {
     pub reason: Reason,
@@ -80,8 +82,9 @@ pub struct RecordedFailure {
 }
 
 impl RecordedFailure {
-    /// If the policy repairs topics, the repair also handles an open transaction: it waits for it
-    /// to end, and then compares both logs again.
+    /// Converts a `failure` to what is stored. If the policy repairs topics, an open transaction
+    /// counts as a divergence, so that a repair begins. The repair waits for the transaction to
+    /// end, and then compares both logs again.
     pub fn of(failure: &AlignFailure, policy: OnDivergence) -> Self {
         match *failure {
             AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => {

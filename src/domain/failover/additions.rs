@@ -13,7 +13,7 @@ use crate::state_topic::values::Addition;
 /// A source whose metadata requests fail counts as down after this long without any response.
 pub const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result of listing the source for a stop.
+/// The result of reading the source's topic metadata for a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listing {
     /// The partition count of each topic that the mirror replicates, or is about to.
@@ -25,8 +25,8 @@ pub enum Listing {
 }
 
 impl Listing {
-    /// The additions that the stop of a recorded topic must copy first. `state` gives the recorded
-    /// state of a partition.
+    /// Returns whether the stop of a topic that is already mirrored must wait for new partitions.
+    /// If the listing is unknown, it waits. `state` gives the stored state of a partition.
     pub fn addition(&self, topic: &str, state: impl Fn(i32) -> PartitionState) -> Option<Addition> {
         let waits = match self {
             Self::Topics(topics) => {
@@ -48,7 +48,7 @@ pub fn is_new(state: PartitionState) -> bool {
     )
 }
 
-/// The wait of a stop for new partitions.
+/// The facts that decide how long a stop keeps waiting for new partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     /// Time since this process saw the stop.
@@ -57,7 +57,8 @@ pub struct Wait {
     pub unheard: Option<Duration>,
     /// Listings of the source that have failed in a row since the stop.
     pub failed_listings: u32,
-    /// The source responded while the command was handled, before this process saw the stop.
+    /// The source responded while the operator's switch or failover request was being handled,
+    /// before this process saw the stop.
     pub has_answered_command: bool,
     /// An operator has ended the wait for the source.
     pub is_abandoned: bool,
@@ -92,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stop_waits_for_partitions_that_have_not_started_mirroring() {
+    fn a_failover_waits_for_new_partitions_that_have_not_started_mirroring() {
         let listed = Listing::Topics([("t".into(), 2)].into());
         for (listing, second, waits) in [
             (&listed, Mirroring, false),

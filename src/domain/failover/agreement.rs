@@ -3,7 +3,7 @@
 //! and clients can write to either log. The caller reads the logs.
 //!
 //! A *turn* is an uninterrupted period of mirroring in one direction, which a switch or failover
-//! ends.
+//! ends. The process that mirrors a partition stores each turn as a `History` in the state topic.
 
 use crate::side::BySide;
 use crate::state_topic::state::PartitionState;
@@ -17,19 +17,20 @@ use crate::types::{LeaderEpoch, TopicId};
 pub fn is_in_turn(state: &PartitionValue, own_turn: Option<History>, ids: BySide<TopicId>) -> bool {
     use PartitionState::{EpochFencing, Mirroring, Paused, Pausing};
 
-    // Older versions record no turn while they copy.
+    // Older truemirror versions store no turn while they copy, so a missing turn counts as running.
     let is_running =
         |turn: History| turn.log_end.is_none() && turn.ids() == (ids.source, ids.destination);
     matches!(state.state, Mirroring | EpochFencing | Pausing | Paused)
         && own_turn.is_none_or(is_running)
 }
 
-/// The leader epoch of the source that all recently copied records have, if the mirror is copying
-/// between these topics. The copy agrees with the source as far as the source still has this epoch,
-/// by the rule that Kafka's followers use.
+/// Returns the leader epoch of the source that all recently copied records have, if the mirror is
+/// copying between these topics. The copy agrees with the source as far as the source still has
+/// this epoch, by the rule that Kafka's followers use.
 ///
-/// The owner records its turn with the first record of each epoch. Until then the recorded epoch
-/// ends below the end of the copy, which proves nothing and is safe.
+/// The mirroring process stores its turn again when it copies the first record of a new epoch.
+/// Until then the stored epoch is an older one, which ends below the end of the copy. That is safe:
+/// it only fails to prove that the logs agree.
 pub fn copied_epoch(
     state: &PartitionValue,
     own_turn: Option<History>,
@@ -45,7 +46,7 @@ pub fn copied_epoch(
 pub struct AgreementLimits {
     /// Both logs have reached this offset.
     pub overlap_end: i64,
-    /// The end of the newest turn in either direction.
+    /// The end of the copied offsets, as stored for the newest turn in either direction.
     pub recorded_end: i64,
     /// See [`is_in_turn`].
     pub is_in_turn: bool,
@@ -58,7 +59,8 @@ impl AgreementLimits {
         let differs_from = state.divergence.map(|divergence| divergence.offset);
         let highest = match differs_from {
             Some(offset) if offset >= 0 => offset,
-            // The logs can differ anywhere, even before matching records.
+            // The partition has failed permanently, with no known offset. The logs can then differ
+            // anywhere, even before matching records.
             None if state.has_failed_for_good() => return Vec::new(),
             _ if self.is_in_turn => self.overlap_end,
             _ => self.recorded_end,
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_are_not_assumed_to_match_past_a_divergence_or_a_stop() {
+    fn logs_are_not_assumed_to_match_past_a_divergence_or_the_end_of_mirroring() {
         let failed = |differs_from: Option<i64>| PartitionValue {
             retry_attempt: -1,
             divergence: differs_from.map(|offset| Divergence {

@@ -25,7 +25,8 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// failing broker causes one.
 const UNSEEN_ELECTIONS: i32 = 4;
 
-/// The maximum increase of an epoch. Each step is a record in the destination's metadata log.
+/// The maximum increase of an epoch. Each *step*, an increase by one, is a record in the
+/// destination's metadata log.
 const MOST_STEPS: i32 = 10_000;
 
 /// The maximum number of steps in one election request, across all partitions.
@@ -69,7 +70,8 @@ pub struct Election {
     pub steps: i32,
 }
 
-/// The epoch that the copy needs. `is_current` says that the source has just shown its epoch.
+/// Returns the epoch that the copy needs. `is_current` is true if the source has just reported its
+/// epoch. Otherwise a margin for unseen elections is added.
 pub fn needed(source: LeaderEpoch, is_current: bool) -> LeaderEpoch {
     let unseen = if is_current { 0 } else { UNSEEN_ELECTIONS };
     LeaderEpoch(source.0.max(0).saturating_add(unseen).saturating_add(1))
@@ -92,8 +94,8 @@ impl Leadership {
         }
     }
 
-    /// False if someone has reassigned the partition to other brokers. Its replica order is then
-    /// left alone.
+    /// True if the partition still has the replicas of `origin`, its assignment before the
+    /// elections. If someone has reassigned it to other brokers, its replica order is left alone.
     pub fn has_brokers_of(&self, origin: &Origin) -> bool {
         self.replicas.len() == origin.replicas.len()
             && origin.replicas.iter().all(|id| self.replicas.contains(id))
@@ -158,8 +160,8 @@ pub fn to_record(
     epochs
 }
 
-/// The epoch that a consumer at the end of the copy sends. `before` is the source's last epoch
-/// before its `current` one, with its end.
+/// Returns the leader epoch that a consumer sends after it has read the source up to the end of the
+/// copy. `before` is the source's last epoch before its `current` one, with its end offset.
 pub fn epoch_of_consumer(
     current: LeaderEpoch,
     before: Option<(LeaderEpoch, i64)>,
@@ -169,7 +171,8 @@ pub fn epoch_of_consumer(
     before.map_or(current, |(epoch, _)| epoch)
 }
 
-/// The warnings about topics whose stop has not raised the epochs, one for each reason.
+/// Returns the warnings about topics whose epochs a switch or failover has not raised, one for each
+/// reason.
 pub fn not_raised_warnings(reasons: &BTreeMap<Arc<str>, Arc<str>>) -> Vec<String> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (topic, reason) in reasons {
@@ -297,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_has_the_current_epoch_only_if_a_copied_record_has_it() {
+    fn a_consumer_sends_the_current_source_epoch_only_if_a_mirrored_record_has_it() {
         for (end_before, expected) in [(Some(99), 6), (Some(100), 2), (None, 6)] {
             let before = end_before.map(|end| (LeaderEpoch(2), end));
             assert_eq!(epoch_of_consumer(LeaderEpoch(6), before, 100).0, expected);

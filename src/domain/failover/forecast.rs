@@ -16,8 +16,9 @@ use crate::types::{ProducerId, TopicPartition};
 pub struct Forecast {
     /// When it was made, in milliseconds since 1970.
     pub at_ms: i64,
-    /// The partitions that are not stopped. A partition whose logs are unknown has no entry here,
-    /// unless it is so new that it has no state: then its entry has no upper bound.
+    /// The unmirrored records of each partition that has not been switched or failed over. A
+    /// partition whose logs could not be read has no entry, unless it is so new that it has no
+    /// stored state: then its entry has no upper bound.
     pub partitions: BTreeMap<TopicPartition, Uncopied>,
     /// The consumer groups that would read records again, or why they are unknown.
     pub groups: Result<Vec<Repeat>, String>,
@@ -25,8 +26,8 @@ pub struct Forecast {
     pub long_poll: Duration,
 }
 
-/// The estimated time from `stop` until all copies are writable, if the source is dead and the
-/// destination is healthy.
+/// The estimated time from the start of a failover until all mirrored topics are writable, if the
+/// source is dead and the destination is healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StopTime {
     /// If the source's hosts reject connections.
@@ -36,17 +37,19 @@ pub struct StopTime {
 }
 
 impl StopTime {
-    /// The waits follow from the timeouts of a stop. The time for the work itself is a fixed
-    /// allowance, not a measurement of this destination.
+    /// Adds up the timeouts for which a failover waits for the source, and the time for the work
+    /// itself. The latter is a fixed allowance, not a measurement of this destination.
     pub fn of(partitions: usize, long_poll: Duration) -> Self {
         const WORK: Duration = Duration::from_secs(1);
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
-        // The stop gives up on an unresponsive source only when a request ends.
+        // A failover gives up on an unresponsive source only when a request ends, so one more
+        // request can follow the timeout.
         const LAST_REQUEST: Duration = Duration::from_secs(2);
 
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
-        // The topic listing and the final offset sync wait for a new connection, even if the source
-        // rejected the last one.
+        // A failover lists the source's topics and syncs consumer offsets a last time. Both wait
+        // for a new connection, even if the source rejected the last one, so these waits count in
+        // both cases.
         let common_time = long_poll
             .saturating_add(LISTING_WAIT + GROUPS_WAIT + WORK)
             .saturating_add(work);
@@ -118,7 +121,7 @@ impl Count {
         }
     }
 
-    /// A number of offsets: some of them can be without a record.
+    /// At most this many records. It is a number of offsets, some of which may have no record.
     pub fn up_to(offsets: i64) -> Self {
         Self {
             least: 0,
@@ -245,7 +248,8 @@ impl Tail {
         }
     }
 
-    /// The result at the high watermark. Transactions without an end are open.
+    /// Returns the result once all batches up to the high watermark were seen. Transactions without
+    /// an end marker are open.
     pub fn end(self) -> Uncopied {
         let mut transactions: Vec<UncommittedTransaction> = self
             .undecided
@@ -294,19 +298,20 @@ mod tests {
     fn the_loss_excludes_aborted_records_and_lists_open_transactions_separately() {
         let mut tail = Tail::new(30);
         for batch in [
-            // Began before the end of the copy: only its rest is missing.
+            // This transaction began before the end of the copy, so only its remaining records are
+            // missing.
             data(1, true, 10, 5),
             marker(1, false),
             data(2, true, 16, 4),
             marker(2, true),
             data(-1, false, 21, 9),
-            // Holds back all that follow.
+            // This transaction stays open, and holds back all records that follow.
             data(3, true, 30, 2),
             data(-1, false, 32, 7),
             data(4, true, 39, 3),
             marker(4, false),
             data(3, true, 43, 1),
-            // An end without records here.
+            // The marker of a transaction with no unmirrored records.
             marker(5, false),
         ] {
             tail.see(&batch);
@@ -345,7 +350,7 @@ mod tests {
         for (source, destination, end, wanted) in [
             (90, 90, 100, 0),
             (90, 70, 100, 20),
-            // The rest of what it has read is missing.
+            // Offsets 80 to 90 were never mirrored, so they are lost rather than reprocessed.
             (90, 70, 80, 10),
             // The group has read further on the destination.
             (90, 95, 100, 0),

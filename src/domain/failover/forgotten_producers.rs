@@ -1,11 +1,12 @@
-//! Detects producers that still write to the old cluster after a switch or failover. For one day
-//! after mirroring of a topic has stopped, a *watch* periodically checks the source's logs for new
-//! records. This file decides which offsets to read and counts the results; the caller sends the
-//! requests.
+//! Detects producers that still write to the old cluster (the source) after a switch or failover.
+//! For one day after the *stop*, the end of a topic's mirroring, a *watch* periodically checks the
+//! source's logs for new records. This file decides which offsets to read and counts the results;
+//! the caller sends the requests.
 //!
 //! The log end offsets at the first check after the stop are the baseline, so records that the stop
 //! left unmirrored raise no alarm. After the baseline every record counts, unless its batch has one
-//! of truemirror's producer IDs. Transaction markers do not count.
+//! of truemirror's producer IDs, which a *reverse mirror* uses when it copies the topic back to the
+//! source. Transaction markers do not count.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,13 +22,15 @@ use crate::types::{ProducerId, TopicId};
 /// How long a watch lasts.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The tolerated clock skew between two coordinators, in milliseconds.
+/// The tolerated clock skew between two processes that run the same watch one after the other, in
+/// milliseconds.
 const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// The maximum number of producers that a watch lists.
 const NAMED_PRODUCERS: usize = 5;
 
-/// The state of the watch at `now_ms`. This process has run it for `watched`, by a monotonic clock.
+/// Returns the state of the watch at `now_ms`, starting or ending it as needed. This process has
+/// run it for `watched`, by a monotonic clock.
 pub fn aged(recorded: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
     let mut watch = recorded.cloned().unwrap_or_default();
     if recorded.is_none() || watch.began_ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
@@ -51,22 +54,23 @@ pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     }
     watch.topic_id = topic_id;
 
-    // At the first listing the baseline is still unknown (-1). A later partition begins at 0.
+    // When the topic is first seen, the baseline is still unknown (-1). A partition that appears
+    // later has the baseline 0.
     let added = WatchedPartition::at(if is_first { -1 } else { 0 });
     let count = partitions.max(watch.partitions.len());
     watch.partitions.resize(count, added);
 }
 
-/// The source topic was deleted, and its records with it. The watch continues, because a producer
-/// can create the topic again.
+/// Called when the source topic was deleted. Resets the counts, because its records are gone. The
+/// watch continues, because a producer can create the topic again.
 pub fn deleted(watch: &mut SourceWatch) {
     for partition in &mut watch.partitions {
         *partition = WatchedPartition::at(partition.end);
     }
 }
 
-/// Rotates sorted `logs` so that they begin at `first`. Rounds with a time limit then reach every
-/// log.
+/// Rotates sorted `logs` so that they begin at `first`. A round of checks that runs out of time can
+/// so be continued by the next, and every log is reached.
 pub fn rotate_to<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
     let before = logs.partition_point(|log| Some(name(log)) < first);
     logs.rotate_left(before);
@@ -88,8 +92,8 @@ pub enum Successor {
 }
 
 impl Successor {
-    /// `newest` is the latest period of mirroring in either state topic. `state` is the partition's
-    /// state on the source.
+    /// `newest` is the latest period of mirroring in the state topic of either cluster. `state` is
+    /// the partition's state in the source's state topic.
     pub fn of(newest: Option<AuthoredTurn>, state: Option<&PartitionValue>) -> Self {
         let Some(AuthoredTurn { history, author }) = newest else {
             return Self::Unseen;
@@ -98,7 +102,8 @@ impl Successor {
         match (author, history.log_end, state) {
             (Author::Another, None, _) => Self::HasReturned,
             (Author::Itself | Author::Another, ..) => Self::Unseen,
-            // This is the placeholder for a partition that was never mirrored.
+            // A stopped first period with an empty log is only a placeholder, stored for a
+            // partition that the reverse mirror never mirrored.
             (Author::Reverse, Some(0), _) if history.round == 1 => Self::Unseen,
             (Author::Reverse, Some(_), _) => Self::HasReturned,
             (Author::Reverse, None, Some(value)) if value.state == PartitionState::Mirroring => {
@@ -125,7 +130,8 @@ pub struct PartitionCheck {
     /// The range is below the baseline, so its records raise no alarm.
     pub is_old_tail: bool,
     /// A reverse mirror is replicating, and no record has been counted. If the last batch in the
-    /// range was mirrored, the range needs no further read.
+    /// range was mirrored, the range needs no further read, because that mirror would have noticed
+    /// another writer's record before it.
     pub expects_copies: bool,
 }
 
@@ -163,17 +169,18 @@ impl PartitionCheck {
         }
     }
 
-    /// The offsets from the first counted record on. If the first of them is now a mirrored record,
-    /// a failback has removed the counted records.
+    /// Returns the offsets from the first counted record on, for the caller to check again. If the
+    /// first of them is now a mirrored record, a failback has removed the counted records.
     pub fn counted(&self) -> Option<Range<i64>> {
         (self.next.records > 0).then_some(self.next.first_offset..self.next.end)
     }
 
-    /// The partition after the reads.
+    /// Returns the partition's new state, given the results of the reads.
     pub fn result(&self, sample: &Sample) -> WatchedPartition {
         if self.expects_copies && sample.late().next().is_none() {
-            // Keep the old end: our view of the reverse mirror may predate another writer's record
-            // below the last mirrored one.
+            // Do not advance the checked end. What we know of the reverse mirror may be outdated,
+            // so another writer's record may lie below the last mirrored one. A later check must
+            // still cover it.
             return WatchedPartition::at(self.range.start);
         }
 
@@ -236,8 +243,8 @@ impl Sample {
     }
 }
 
-/// Adds the producers of a sample to the watch, and returns the ids whose `transactional.id` is
-/// missing.
+/// Adds the producers of a sample to the watch, and returns the ids of the transactional ones whose
+/// `transactional.id` is still unknown.
 pub fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId> {
     let mut unnamed = Vec::new();
     for batch in sample.late().filter(|batch| batch.producer_id.0 >= 0) {
@@ -288,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_resumes_at_the_log_where_the_last_one_ended() {
+    fn a_round_of_checks_resumes_at_the_partition_where_the_last_round_ended() {
         for (first, expected) in [
             (None, [1, 3, 5]),
             (Some(3), [3, 5, 1]),
@@ -302,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn the_late_write_watch_ends_after_a_day_even_if_the_clock_jumps() {
+    fn watching_for_writes_to_the_old_cluster_ends_after_a_day_even_if_the_clock_jumps() {
         assert_eq!(aged(None, 7, Duration::ZERO).began_ms, 7);
         for (began_ms, now_ms, watched, expected) in [
             (5, DAY_MS + 4, Duration::ZERO, (5, false)),
@@ -336,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_mirroring_history_shows_whether_a_failback_has_begun() {
+    fn the_latest_mirroring_period_of_a_partition_shows_whether_a_failback_has_begun() {
         use PartitionState::{Failed, Mirroring, Stopped};
         for (author, round, log_end, state, expected) in [
             (Author::Itself, 2, Some(9), Mirroring, Successor::Unseen),

@@ -20,8 +20,8 @@ pub struct Loss {
     records: Count,
     /// The source received all of these records within this time; `None` if that is unknown.
     time: Option<Duration>,
-    /// Records in topics and partitions that truemirror has not discovered yet can be this much
-    /// older.
+    /// How much to add to `time` for topics and partitions that truemirror has not discovered yet,
+    /// whose records can be older.
     unlisted_time: Duration,
     /// Set if and only if `records` has no upper bound.
     unknown: Option<Unknown>,
@@ -76,8 +76,9 @@ impl Loss {
         Self::new(Count::UNKNOWN, None, reason)
     }
 
-    /// The same loss for a source whose topics cannot be listed. It may have gained topics and
-    /// partitions since the last metadata refresh.
+    /// Extends this loss for a source whose topics cannot be listed. It may have gained topics and
+    /// partitions since the last metadata refresh, so the number of records has no upper bound, and
+    /// they can be one `refresh_interval` older.
     pub fn with_unlisted(self, refresh_interval: Duration) -> Self {
         let unlisted = Self {
             unlisted_time: refresh_interval,

@@ -15,9 +15,10 @@ pub struct Observation {
     /// until this owner has seen that happen, because its own start time says nothing about older
     /// records.
     pub age: Option<Duration>,
-    /// How this owner has stopped the partition.
+    /// How this owner ended the mirroring of the partition, if it did.
     pub stop: Option<StoppedPartition>,
-    /// The last offsets of the copy, while they wait for a comparison with the source.
+    /// The last offsets of the copy, if leader elections may have put an append at the wrong offset
+    /// there, and they have not been compared with the source yet.
     pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 

@@ -20,7 +20,8 @@ pub enum OutsidePosition {
 /// indicates it.
 pub type Signs = BTreeMap<OutsidePosition, String>;
 
-/// A group as its coordinator lists it. A group that has only synced offsets has no protocol type.
+/// A group as its group coordinator lists it. A group that only has offsets synced by truemirror
+/// has no protocol type.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupListing<'a> {
     pub id: &'a str,
@@ -36,7 +37,7 @@ impl OutsidePosition {
         Self::SchemaIds,
     ];
 
-    /// The stable name, in JSON and in the response of a process.
+    /// The stable name, used in JSON output and in responses from truemirror processes.
     pub const fn name(self) -> &'static str {
         match self {
             Self::StreamsState => "streams-state-directory",
@@ -60,7 +61,8 @@ impl OutsidePosition {
         }
     }
 
-    /// Connect names the group of each sink `connect-` and the name of the connector.
+    /// Recognizes an application by its group. Kafka Connect names the group of each sink
+    /// `connect-` followed by the name of the connector.
     pub fn from_group(group: GroupListing<'_>) -> Option<Self> {
         if group.group_type.eq_ignore_ascii_case("streams") {
             Some(Self::StreamsState)
@@ -73,8 +75,9 @@ impl OutsidePosition {
         }
     }
 
-    /// Flink's sink appends its subtask and a counter to a prefix, and each sink has the subtask 0.
-    /// The leader of a Connect cluster writes with the id `connect-cluster-` and its group.
+    /// Recognizes an application by a transactional ID. Flink's sink uses
+    /// `<prefix>-<subtask>-<counter>`, and each sink has a subtask 0. The leader of a Connect
+    /// cluster uses `connect-cluster-<group>`.
     pub fn from_transactional_id(id: &str) -> Option<Self> {
         let is_of_first_subtask = id
             .rsplit_once("-0-")
@@ -88,7 +91,8 @@ impl OutsidePosition {
     }
 }
 
-/// Flink has no internal topics and leaves the names of its groups to the user.
+/// True if the name contains the word "flink". That is only a guess, but Flink has no internal
+/// topics, and leaves the names of its groups to the user.
 fn mentions_flink(name: &str) -> bool {
     let mut words = name.split(|c: char| !c.is_ascii_alphabetic());
     words.any(|word| word.eq_ignore_ascii_case("flink"))

@@ -19,8 +19,9 @@ const REMEMBERED_BATCHES: usize = 5;
 pub(super) enum Content {
     /// The source's record of this offset.
     Record(i64),
-    /// A control batch.
+    /// A control batch that occupies an offset at which the source has no record.
     Filler,
+    /// A record of an unrelated producer.
     Foreign,
 }
 
@@ -68,7 +69,7 @@ impl Producer {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Log {
-    /// Includes the deleted batches.
+    /// All batches, including those below the log start offset.
     pub(super) batches: Vec<Batch>,
     pub(super) start: i64,
     pub(super) high_watermark: i64,
@@ -121,8 +122,8 @@ impl Log {
         })
     }
 
-    /// `UnifiedLog.append` for a client's batch, `ProducerAppendInfo.checkSequence` and the
-    /// duplicate window included.
+    /// Appends a client's batch like Kafka's `UnifiedLog.append`, including the check for
+    /// duplicates and `ProducerAppendInfo.checkSequence`.
     pub(super) fn produce(&mut self, span: Span, send: Send) -> Response {
         let epoch = send.producer_epoch;
         let sequences = send.base_sequence.0..=send.base_sequence.plus(span.count() - 1).0;
@@ -161,7 +162,8 @@ impl Log {
         }
     }
 
-    /// `ProducerAppendInfo.appendEndTxnMarker`. False if the control batch is rejected.
+    /// Appends a control batch like Kafka's `ProducerAppendInfo.appendEndTxnMarker`. Returns false
+    /// if it is rejected.
     pub(super) fn write_filler(&mut self, epoch: ProducerEpoch, now: i64) -> bool {
         if self.is_fenced(epoch) {
             return false;

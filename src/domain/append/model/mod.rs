@@ -1,6 +1,7 @@
-//! Tests the append machine against a model of a broker partition, over many random interleavings
-//! of events (*schedules*). The log must never differ from the source, unless the partition is
-//! FAILED. The machine learns only what a real broker would report. A *hole* is a range of offsets
+//! Tests `AppendMachine`, which appends batches to a destination partition at their source offsets,
+//! against a model of a broker partition. It runs many random interleavings of events
+//! (*schedules*). The log must never differ from the source, unless the machine has reported a
+//! failure. The machine learns only what a real broker would report. A *hole* is a range of offsets
 //! with no records, which the machine fills with control batches (*fillers*).
 //!
 //! The model covers the duplicate window of five batches per producer, unknown and expired
@@ -94,7 +95,9 @@ struct Writer {
     failed: Option<AppendFailure>,
     /// The leader epoch of the last read of the log end.
     leader_epoch: LeaderEpoch,
+    /// Fillers that did not wait for replication, and that the log end does not show yet.
     undecided: Option<SentFillers>,
+    /// Such fillers once the log end has shown them. Their responses arrive later.
     unanswered: Vec<SentFillers>,
 }
 
@@ -105,11 +108,13 @@ struct Faults {
     writers: usize,
     /// Some records are old, and the source may be idle for a day, so the broker expires producers.
     old_records: bool,
+    /// An unrelated producer may append one record.
     foreign: bool,
+    /// The broker always rejects the batch that contains one particular offset.
     poison: bool,
     /// Requests of dead connections may be handled any time later.
     late: bool,
-    /// ... also after an election.
+    /// Requests of dead connections may be handled even after an election.
     late_after_election: bool,
     /// A leader is deposed and elected again. Its connections stay open, and their requests wait
     /// meanwhile.
@@ -118,8 +123,8 @@ struct Faults {
     deletions: bool,
     /// At times the partition has fewer in-sync replicas than `min.insync.replicas`.
     shrinking_isr: bool,
-    /// Most holes are filled without waiting for replication, and faults start with the first such
-    /// hole.
+    /// Most holes are filled without waiting for replication (an *overlap*), and faults start with
+    /// the first such hole.
     overlap: bool,
 }
 
@@ -128,7 +133,7 @@ struct World {
     faults: Faults,
     /// `true` where the source has a record.
     source: Vec<bool>,
-    /// Ends of the source's batches and holes, and the times of their records.
+    /// The end offset of each source batch or hole, with the timestamp of its records.
     batch_ends: Vec<(i64, i64)>,
     now: i64,
     poison: Option<i64>,
@@ -138,8 +143,8 @@ struct World {
     connections: Vec<Connection>,
     writers: Vec<Writer>,
     foreign_at: Option<i64>,
-    /// The log has differed from the source. An election may have removed the difference, but the
-    /// writer that saw it has failed.
+    /// True if the log has differed from the source at any time. An election may have removed the
+    /// difference since, but the writer that saw it has failed.
     differed: bool,
     has_overlapped: bool,
     /// A leader has lost its tail and was re-elected, unnoticed by a writer that did not wait for
@@ -273,7 +278,8 @@ impl World {
                 refused,
                 single,
             } => {
-                // One marker at a time: other connections get in between.
+                // The broker writes one filler at a time, so requests of other connections can get
+                // in between.
                 let refused = refused
                     || self.has_too_few_replicas
                     || self.rng.chance(2)
@@ -287,7 +293,7 @@ impl World {
                     });
                     return;
                 }
-                // One result covers all markers, so a success may hide a rejection unless there was
+                // One result covers all fillers, so a success may hide a rejection unless there was
                 // only one.
                 let answer = if refused && (single || self.rng.chance(50)) {
                     FillResponse::Error(INVALID_PRODUCER_EPOCH)
@@ -340,7 +346,7 @@ impl World {
         let ends = self.log.ends_after_election();
         self.log.elect(ends[self.rng.index(ends.len())]);
         if self.faults.returning_leaders && self.rng.chance(70) {
-            // The second election.
+            // A second election brings the old leader back.
             self.log.leader_epoch += 1;
             let overlaps = self
                 .writers
@@ -549,7 +555,7 @@ impl World {
         if !self.writers[writer].machine.admits(&span, now) {
             return;
         }
-        // The driver does not always know that a hole follows.
+        // The real caller of the machine does not always know that a hole follows.
         let ends_at_hole = self.expected(span.end_offset) == Some(Content::Filler);
         let machine = &mut self.writers[writer].machine;
         let appended = match ends_at_hole && self.rng.chance(50) {
@@ -618,7 +624,7 @@ impl World {
             80..=89 => self.deliver_response(writer),
             90..=92 => self.replicate(),
             93 => {
-                // A partition that is paused or moves in the middle of a hole.
+                // Simulates a partition that is paused or reassigned in the middle of a hole.
                 if self.rng.chance(20) {
                     self.writers[writer].machine.end_fill();
                 } else {
@@ -653,7 +659,7 @@ impl World {
     }
 }
 
-/// Runs one schedule, which may only end in a failure that its faults allow.
+/// Runs one schedule. Asserts that a writer fails only if the injected faults justify it.
 fn run(seed: u64, faults: Faults) -> World {
     let mut world = World::new(seed, faults);
     let says = |world: &World, what: &str| {
@@ -662,8 +668,8 @@ fn run(seed: u64, faults: Faults) -> World {
             world.source, world.log, world.writers
         )
     };
-    // A filler that arrives between the last read and the fence can overfill a hole. This is
-    // detected, not prevented.
+    // A late filler can arrive between the last read of the log end and the filler that bumps the
+    // producer epoch. The hole then gets too many fillers. This is detected, not prevented.
     let overfill_possible = faults.holes && faults.late;
     while faults.overlap && !world.has_overlapped && !world.settled() {
         world.step(false);
@@ -792,7 +798,8 @@ fn run(seed: u64, faults: Faults) -> World {
     world
 }
 
-/// Numbers of schedules.
+/// The numbers of schedules in which a writer failed, and in which fillers did not wait for
+/// replication.
 #[derive(Debug, Default)]
 struct Counts {
     failed: u64,
@@ -830,7 +837,8 @@ const BASE_FAULTS: Faults = Faults {
     overlap: false,
 };
 
-/// No request of a dead connection is handled after the drain period.
+/// A request of a dead connection never arrives after the writer has finished waiting for late
+/// requests.
 const NO_LATE_REQUESTS: Faults = Faults {
     late: false,
     late_after_election: false,
@@ -952,7 +960,7 @@ fn the_log_matches_the_source_after_delete_records_and_reelections() {
 }
 
 #[test]
-fn late_requests_never_overfill_a_hole_undetected() {
+fn late_requests_never_fill_more_offsets_than_a_hole_has_without_being_detected() {
     schedules(
         "holes and late requests",
         Faults {

@@ -5,7 +5,7 @@
 //!
 //! This writer knows more than a real one can: when it sends a request, it knows the leader's epoch
 //! and log end offset, and whether its last request was handled. So no extra read or timeout could
-//! protect a real writer from a history that this search finds.
+//! protect a real writer from a sequence of events that this search finds.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -27,7 +27,7 @@ fn source_at(offset: i64) -> Content {
 /// Which requests wait until the log before them is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Waiting {
-    /// The usual rule of the append machine.
+    /// Batches and fillers both wait, as they normally do in the real writer, `AppendMachine`.
     Both,
     OnlyBatches,
     OnlyFillers,
@@ -58,8 +58,8 @@ enum Fault {
     Election,
     /// The leader is deposed, loses its tail and leads again. Its connections stay open.
     ReturningLeader,
-    /// The process or its connection dies. Its request is lost, or arrives while the next resume
-    /// waits for the log end to stop moving.
+    /// The process or its connection dies. Its request is lost, or arrives while the restarted
+    /// writer waits for the log end to stop moving.
     Kill,
 }
 
@@ -79,7 +79,7 @@ enum Event {
 struct Request {
     content: Content,
     epoch: ProducerEpoch,
-    /// A control record does not carry it.
+    /// Ignored for a control record, which has no sequence number.
     sequence: Sequence,
 }
 
@@ -140,7 +140,7 @@ struct World {
     has_too_few_replicas: bool,
     /// The request that the leader has not handled yet. No other one is sent meanwhile.
     undecided: Option<Request>,
-    /// The writer sends nothing before it has resumed.
+    /// After an error, the writer sends nothing until it has reread the state of the log.
     must_resume: bool,
     faults_left: Vec<Fault>,
 }
@@ -208,8 +208,9 @@ impl World {
     }
 }
 
-/// The shortest history after which the log differs from the source. No client can truncate a log,
-/// so the partition is then FAILED at best. Each of the `faults` happens at most once.
+/// Returns the shortest sequence of events after which the log differs from the source. No client
+/// can truncate a log, so such damage is permanent, and can at best be detected. Each of the
+/// `faults` happens at most once.
 fn shortest_damage(waiting: Waiting, faults: &[Fault]) -> Option<Vec<Event>> {
     let first = World {
         waiting,
@@ -266,7 +267,7 @@ fn skipping_the_replication_wait_is_safe_unless_a_leader_is_reelected() {
 }
 
 #[test]
-fn a_filler_that_does_not_wait_takes_the_offset_of_a_lost_record() {
+fn a_control_batch_sent_before_replication_can_take_the_offset_of_a_lost_record() {
     let history = [
         Event::Sent(Content::Record(2)),
         Event::Handled,
@@ -281,7 +282,7 @@ fn a_filler_that_does_not_wait_takes_the_offset_of_a_lost_record() {
 }
 
 #[test]
-fn a_batch_that_does_not_wait_takes_the_offset_of_a_lost_filler() {
+fn a_batch_sent_before_replication_can_take_the_offset_of_a_lost_control_batch() {
     let history = [
         Event::Sent(Content::Record(2)),
         Event::Handled,
@@ -315,9 +316,10 @@ fn continuations(log: &Log) -> Vec<(Request, Log)> {
     continuations
 }
 
-/// So a writer that raises its epoch with each request is not safe either.
+/// The leader accepts the request that follows a lost one, whatever epochs and sequences the two
+/// have. So a writer that raises its epoch with each request is not safe either.
 #[test]
-fn no_epoch_or_sequence_lets_the_leader_notice_the_loss() {
+fn no_epoch_or_sequence_makes_the_leader_reject_the_request_after_a_truncated_one() {
     let after_filler = initial_log();
     let mut after_batch = initial_log();
     assert!(Request::continuing(&after_batch).append_to(&mut after_batch));

@@ -1,6 +1,7 @@
-//! Extends the randomized tests of the append machine to *overlapped* fillers: control batches that
-//! fill empty offsets and are sent without waiting for replication. It plays the driver, which
-//! learns their outcome from the leader's log end offset, and checks that any damage is detected.
+//! Extends the randomized tests of `AppendMachine`, which appends batches at their source offsets,
+//! to *overlapped* fillers: control batches that fill empty offsets and are sent without waiting
+//! for replication. This file acts as the machine's caller, which learns their outcome from the
+//! leader's log end offset. The tests check that any damage is detected.
 
 use std::ops::Range;
 
@@ -88,8 +89,8 @@ impl World {
         }
     }
 
-    /// True if a new process would flag `offset` as unconfirmed from the log alone, and the writer
-    /// does not count it as replicated.
+    /// True if a new process would suspect from the log alone that `offset` holds a misplaced
+    /// request, and no writer counts the offset as replicated.
     pub(super) fn is_unconfirmed(&self, offset: i64) -> bool {
         let is_named = matches!(
             check_tail(&self.log.newest_first()),
@@ -110,7 +111,7 @@ const OVERLAP: Faults = Faults {
 };
 
 #[test]
-fn overlapped_fillers_fail_no_partition_unless_a_leader_is_reelected() {
+fn filling_holes_without_awaiting_replication_is_safe_unless_a_leader_is_reelected() {
     let with_shrinking_logs = Faults {
         deletions: true,
         shrinking_isr: true,
@@ -138,7 +139,7 @@ fn a_request_misplaced_by_a_reelected_leader_is_always_detected() {
 }
 
 #[test]
-fn damage_from_late_overlapped_requests_is_detected() {
+fn damage_from_late_requests_that_skipped_the_replication_wait_is_detected() {
     let counts = schedules(
         "an overlap and late requests",
         Faults {

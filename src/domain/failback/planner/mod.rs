@@ -1,33 +1,36 @@
-//! Decides for each topic of a pair which cluster is active, what the mirror does next, and why.
-//! The daemon and all commands call [`plan`], a pure function, so they cannot disagree.
+//! Decides for each topic of a pair (two mirrors in opposite directions) which cluster is active,
+//! what the mirror does next, and why. The daemon and the command-line tools all call [`plan`], a
+//! pure function, so they cannot disagree.
 //!
-//! The plan is made for one of the two mirrors; "the pair" also stands for the other, reverse
-//! mirror. A *command* is a switch or failover. A *turn* is a period in which one mirror replicates
-//! a topic, and ends with a *stop*, which makes the copy writable. A *record* of a site is an entry
-//! in its state topic.
+//! The plan is made for one of the two mirrors. "This site" and `ours` are its destination, "the
+//! other site" and `theirs` its source, and `pair` in a name can also mean the reverse mirror. Each
+//! site keeps *state records* in its own state topic. A *command* is a switch or failover, which
+//! makes a site's cluster active. A *turn* is a period in which one mirror replicates a topic. It
+//! ends with a *stop*, which makes the copy writable.
 //!
 //! # Why the actions are safe
 //!
-//! **Starting to mirror a topic.** The mirror records a claim, reads the other site's state topic
-//! to the end, and plans again. If both mirrors claim a topic concurrently, at least one sees the
-//! other's claim, so they never both mirror it. A command on the destination withdraws the claim.
+//! **Starting to mirror a topic.** The mirror first stores a *claim*, a state record that announces
+//! its intent. It then reads the other site's state topic to the end, and plans again. If both
+//! mirrors claim a topic concurrently, at least one sees the other's claim, so they never both
+//! mirror it. A command on the destination withdraws the claim.
 //!
-//! **Fencing, truncating or deleting a topic** requires a [`Standby`], which only this file can
-//! create. It proves these facts:
+//! **Fencing a topic (denying writes with ACLs), truncating or deleting it** requires a
+//! [`Standby`], which only this file can create. It proves these facts:
 //!
 //! - The mirror is replicating the topic. Any command that moves clients to the destination stops
 //!   the topic in the same append to the state topic, and the code that fences or removes checks
-//!   the topic's record last. So no such command has completed since the turn began.
+//!   the topic's state record last. So no such command has completed since the turn began.
 //! - The turn began because of a command that is known to be the later one, or because an operator
 //!   chose the active cluster.
 //! - The other site's state topic has been read, and nobody has made the copy writable manually.
 //!
-//! A `Standby` is only as good as these records. So a truncation or a deletion must also pass the
-//! [gate](crate::gate), which keeps the data even if the direction is wrong.
+//! A `Standby` is only as good as these state records. So a truncation or a deletion must also pass
+//! the checks of the [gate](crate::gate), which keep the data even if the direction is wrong.
 //!
 //! **The content of logs** determines the direction only for a topic that has none yet: a new topic
 //! with records is mirrored to the cluster that does not have them. Such a copy gets no `Standby`
-//! unless the commands agree.
+//! unless the stored commands give the same direction.
 
 mod outcome;
 
@@ -58,7 +61,7 @@ impl Standby {
     }
 }
 
-/// A topic, with the direction that its own records give it.
+/// A topic, with the direction that its own state records give it (`recorded`).
 struct Topic<'s> {
     facts: &'s TopicFacts,
     positions: Positions,
@@ -74,14 +77,16 @@ struct Pair<'s> {
     is_source_active: bool,
     /// Clients use a topic at the destination, or may do so.
     is_destination_active: bool,
-    /// The state topic of the destination has lost records, and perhaps a command for all topics.
+    /// The destination's state topic has lost state records, which may have included a command for
+    /// all topics.
     may_have_lost_command: bool,
-    /// A site of version 0.3.0 has made the source active for all topics. Such a site accepts no
-    /// command.
+    /// The other site runs version 0.3.0, and has made the source active for all topics. That
+    /// version stores no commands, so it never confirms that it has accepted one of ours.
     has_unrecorded_command: bool,
 }
 
-/// The direction, the next action and the permissions of each topic in the snapshot.
+/// Returns the direction and the next action of each topic in the snapshot, and whether it may be
+/// fenced or repaired.
 pub fn plan(snapshot: &Snapshot) -> Plan {
     let new_topics = Positions::of_new_topics(snapshot);
     let all_topics: Vec<Topic<'_>> = snapshot
@@ -90,7 +95,9 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         .map(|facts| Topic::new(facts, &new_topics, snapshot))
         .collect();
 
-    // A finished topic was part of a migration, so it still says where the applications are.
+    // Topics that are no longer mirrored do not count for the pair as a whole, except those that
+    // `truemirror finish` has ended. They were part of a migration, so they still show where the
+    // applications are.
     let topics: Vec<&Topic<'_>> = all_topics
         .iter()
         .filter(|topic| topic.facts.finished_on.is_some() || !topic.is_unmirrored())
@@ -174,8 +181,9 @@ fn direction_of_new_topics(
         return of_all_topics;
     }
 
-    // Version 0.3.0 records a command for all topics only in each topic's record. A later command
-    // for all topics would have reversed their direction.
+    // Version 0.3.0 stores a command for all topics only as a flag in each topic's state record. If
+    // such topics still have the direction that it gave them, no later command for all topics has
+    // run, because that would have reversed them.
     let imported = only_side(
         topics
             .iter()
@@ -190,7 +198,8 @@ fn direction_of_new_topics(
     }
 
     match snapshot.link {
-        // The mirror works as if it had no pair.
+        // The other site mirrors from a different cluster, so this mirror works as if it had no
+        // pair.
         Link::OtherCluster => Direction::Source,
         _ => first_start(snapshot, topics),
     }
@@ -201,7 +210,8 @@ fn first_start(snapshot: &Snapshot, topics: &[&Topic<'_>]) -> Direction {
     let first_turns = || topics.iter().filter(|topic| !topic.was_moved());
     let is_copied_from = |side| first_turns().any(|topic| topic.in_use() == side);
 
-    // The configuration file may be newer than the mirrored topics.
+    // The configuration file may name the first active cluster. It may have been written after
+    // mirroring began, so it counts only if no topic is already mirrored the other way.
     let named = snapshot.first_active;
     if named != Direction::Open && !is_copied_from(named.reversed()) {
         return named;
@@ -235,15 +245,18 @@ impl Pair<'_> {
         is_standby.then_some(Standby(()))
     }
 
-    /// If this site is the standby for new topics, it records that.
+    /// Returns the update that stores this site as the standby for new topics, if it is the standby
+    /// and has not stored that yet.
     fn update(&self, topics: &[&Topic<'_>]) -> Option<Update> {
         let positions = &self.new_topics;
         if self.snapshot.link == Link::Unreadable || self.new_direction != Direction::Source {
             return None;
         }
 
-        // A topic is missing from a listing that predates it, just like a deleted topic. While the
-        // reverse mirror still replicates such a topic, it only looks as if all topics had moved.
+        // A topic that was created after the destination's topics were listed looks deleted, so it
+        // does not count as in use there. It can then look as if all topics had moved to the
+        // source. So store nothing while the reverse mirror still replicates a topic that appears
+        // to be absent.
         let is_unlisted_original =
             |topic: &&Topic<'_>| topic.is_theirs() && topic.facts.destination.log == Log::Absent;
         if positions.direction() == Direction::Destination
@@ -252,8 +265,9 @@ impl Pair<'_> {
             return None;
         }
 
-        // The command for all topics is recorded before the stops of its topics. Until the other
-        // site has accepted it, the topics may still show their old direction.
+        // This site's command for all topics is stored before the stops of the individual topics.
+        // Until the other site has accepted it, the topics may still show their old direction,
+        // which must not overwrite the command.
         let has_unaccepted_own = positions.ours.own().is_some_and(|own| {
             positions.direction() == Direction::Destination
                 && positions.theirs.seen_ms() != Some(own.time_ms)
@@ -283,7 +297,8 @@ impl<'s> Topic<'s> {
         let is_released = positions.ours.phase == MirrorPhase::Copying
             && facts.held_configs == HeldConfigs::Removed;
 
-        // The lost records may have included a later command, so the remaining ones prove nothing.
+        // If a site has lost state records, they may have included a later command. The remaining
+        // ones then prove nothing, and the topic counts as a conflict.
         let lost_records_at = site_with_lost_records(facts, &positions, snapshot)
             .filter(|_| facts.finished_on.is_none());
         let recorded = match facts.finished_on {
@@ -300,8 +315,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The other site's note that a topic is no longer mirrored may be outdated, so it does not end
-    /// a turn of this mirror.
+    /// True if the pair no longer mirrors the topic. The other site's state record saying so may be
+    /// outdated, so it counts only while this mirror is not in a turn.
     fn is_unmirrored(&self) -> bool {
         let Positions { ours, theirs, .. } = self.positions;
         let facts = self.facts;
@@ -313,8 +328,8 @@ impl<'s> Topic<'s> {
             || (is_left_by_pair && !ours.phase.is_unfinished())
     }
 
-    /// The recorded direction, unless the active cluster has lost the topic. A deleted topic has no
-    /// clients.
+    /// Returns where clients use the topic: the recorded direction, or `Open` if the topic was
+    /// deleted on the active cluster. A deleted topic has no clients.
     fn in_use(&self) -> Direction {
         match self.recorded {
             Direction::Source if self.facts.source.log == Log::Absent => Direction::Open,
@@ -323,9 +338,10 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// A topic without a direction also counts if it has records on the destination, because losing
-    /// a state topic leaves such topics on the active cluster. An empty one may just be a typo
-    /// combined with `auto.create.topics.enable`.
+    /// True if clients may be using the topic on the destination. A topic without a direction
+    /// counts if it has records there, because an active cluster that loses its state topic is left
+    /// with such topics. An empty one does not count: it may just be a typo combined with
+    /// `auto.create.topics.enable`.
     fn may_be_used_at_destination(&self) -> bool {
         if self.recorded != Direction::Open {
             return matches!(self.in_use(), Direction::Destination | Direction::Conflict);
@@ -336,8 +352,9 @@ impl<'s> Topic<'s> {
         self.facts.is_selected && destination.is_written().unwrap_or(is_only_there)
     }
 
-    /// The direction set by a stop of all topics whose command was not recorded, unless a later
-    /// command has reversed it.
+    /// Returns the direction that this topic got from a stop of all topics with no stored command,
+    /// as in version 0.3.0. Returns `Open` if there was no such stop, or a later command has
+    /// reversed it.
     fn of_unrecorded_command_for_all(&self) -> Direction {
         let (site, position) = match self.in_use() {
             Direction::Source => (&self.facts.source, &self.positions.theirs),
@@ -357,7 +374,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// True if a command has named this topic.
+    /// True if a command has covered this topic, or an operator chose its direction with
+    /// `truemirror start`.
     fn was_moved(&self) -> bool {
         let Positions { ours, theirs, .. } = self.positions;
         let has_command = |position: Position| {
@@ -397,13 +415,15 @@ impl<'s> Topic<'s> {
 
         let standby = self.standby(pair);
         let repair = match standby {
-            // The operator has seen the records that this repair removes.
+            // An operator has approved this repair after seeing the records that it removes, so it
+            // needs no command.
             Err(NoStandby::NoCommand) if self.facts.has_permit => Ok(Standby(())),
             permission => permission,
         };
 
-        // While both clusters have clients, the default for new topics can be wrong for this one.
-        // A new fence would then lock its application out.
+        // This topic may have its direction only from the default for new topics. While both
+        // clusters have clients, that default can be wrong for it, and a new fence would then lock
+        // its application out. An existing fence stays permitted.
         let record = self.facts.destination.record.as_ref();
         let is_by_default = !self.was_moved() && !record.is_some_and(TopicValue::denies_writes);
         let fence = match standby {
@@ -427,8 +447,10 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// True if a failover has made the topic writable at the source, and the mirror copies it for
-    /// that reason. An operator's `start` has a preview and a permit of its own.
+    /// True if a failover has made the topic writable at the source, and the mirror copies it back
+    /// for that reason. That implies approval to remove the records that only the destination has.
+    /// A turn begun by `truemirror start` does not count: it shows its own preview and stores its
+    /// own approval.
     fn follows_failover(&self, act: Act) -> bool {
         let Positions { link, ours, theirs } = self.positions;
         let is_copied =
@@ -437,7 +459,8 @@ impl<'s> Topic<'s> {
             return false;
         }
 
-        // If both mirrors name each other, this was checked before the claim.
+        // The destination topic must be the one that the failover moved away from, not a later one
+        // of the same name. If both mirrors name each other, this was checked before the claim.
         let is_topic_that_was_left = link == Link::Mutual
             || theirs.copied_from.is_zero()
             || is_known(
@@ -448,15 +471,16 @@ impl<'s> Topic<'s> {
 
         let was_failover = match theirs.own() {
             Some(command) => command.cause == PromotionCause::Failover,
-            // Version 0.3.0 and mirrors without a pair record no command. A deleted mirror does not
-            // say why it has stopped a topic.
+            // Version 0.3.0 and mirrors without a pair store no command, so their stop counts as a
+            // failover unless it is known to be a switch. A deleted mirror leaves no state record
+            // that says why it stopped a topic, so its stop does not count.
             None => self.facts.source.record.is_some() && !self.facts.source.was_switched,
         };
         is_topic_that_was_left && was_failover
     }
 
-    /// The content of a log matters until a mirror has had the topic, or until the first start of
-    /// the pair is recorded.
+    /// True if the plan can depend on whether the topic has records on each cluster. That is so
+    /// until a mirror has replicated the topic, or until the first start of the pair is stored.
     fn needs_logs(&self, pair: &Pair<'_>) -> bool {
         let Positions { link, ours, theirs } = self.positions;
         let is_new = |phase: MirrorPhase| !phase.has_turn() || phase == MirrorPhase::Adding;
@@ -465,8 +489,8 @@ impl<'s> Topic<'s> {
         link != Link::Unreadable && (is_first_start || (is_new(ours.phase) && is_new(theirs.phase)))
     }
 
-    /// The permission to fence or to remove records. Each check proves a fact from the module
-    /// comment.
+    /// Returns the permission to fence the topic or to remove records, or why there is none. Each
+    /// check proves a fact from the module comment.
     fn standby(&self, pair: &Pair<'_>) -> Result<Standby, NoStandby> {
         if self.positions.ours.phase != MirrorPhase::Copying || self.recorded != Direction::Source {
             return Err(NoStandby::NotCopied);
@@ -485,13 +509,14 @@ impl<'s> Topic<'s> {
         Ok(Standby(()))
     }
 
+    /// Returns the commands that this site would store when it begins a new turn, if it may.
     fn next_turn(&self) -> Option<Commands> {
         let link = self.positions.link;
         if link == Link::Unreadable || self.is_theirs() {
             return None;
         }
 
-        // The records of an earlier topic of this name count too, so that turn numbers never
+        // The state records of an earlier topic of this name count too, so that turn numbers never
         // decrease.
         let records = [&self.facts.source.record, &self.facts.destination.record];
         let last_turn = records
@@ -519,12 +544,14 @@ impl<'s> Topic<'s> {
             MirrorPhase::Copying if self.facts.held_configs == HeldConfigs::Removed => {
                 return Act::Release;
             }
-            // Until the end of the reverse mirror's turn is visible, the topic would look like a
-            // mirror loop, and its history would be outdated.
+            // Our view of the other site still shows the reverse mirror's earlier turn. Until its
+            // end is visible, the topic would look mirrored in both directions at once, and the
+            // offsets stored for that turn would be outdated.
             MirrorPhase::Copying if self.has_old_view() => return Act::Wait(WaitCause::OldView),
             MirrorPhase::Copying | MirrorPhase::Stopping => return Act::Copy,
-            // A stop adds a new topic without claiming it. That is safe only if the reverse mirror
-            // has never had the topic, and clients have not written to the destination.
+            // A switch or failover found this topic new on the source, and mirrors it without a
+            // claim before stopping it. That is safe only if the reverse mirror has never had the
+            // topic, and clients have not written to the destination.
             MirrorPhase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
                 return self.copy_unless_written();
             }
@@ -567,9 +594,9 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The action if the other site mirrors from a different cluster. A command at this site keeps
-    /// a topic from being mirrored. So do records on the destination, because this site may have
-    /// lost its command.
+    /// Returns the action if the other site mirrors from a different cluster. A topic is not
+    /// mirrored if a command has made it active at this site. Nor is it if it has records on the
+    /// destination, because this site may have lost the state record of such a command.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == MirrorPhase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(WaitCause::NoActiveCluster)
@@ -582,8 +609,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The action for a topic that starts without a claim. Any records on the destination were
-    /// written by clients.
+    /// Returns the action for a topic that starts mirroring without a claim. If the destination has
+    /// records, clients wrote them, so an operator must choose the active cluster.
     fn copy_unless_written(&self) -> Act {
         match self.facts.destination.log.is_written() {
             Some(false) => Act::Copy,
@@ -619,12 +646,14 @@ impl<'s> Topic<'s> {
         match self.recorded {
             Direction::Destination => Act::Wait(WaitCause::ActiveHere),
             Direction::Source if link != Link::Mutual => Act::Claim,
-            // The failover has undone the deletion.
+            // The topic was deleted on the destination, but a failover has since made its copy on
+            // the source active. That undoes the deletion, so it is mirrored back.
             Direction::Source if destination == Log::Absent && self.facts.source.is_revived => {
                 Act::Claim
             }
             _ if destination == Log::Absent => Act::Wait(WaitCause::Deleted),
-            // A topic that someone created to replace the stopped topic was never a standby.
+            // Mirror only into the topic that the earlier turns used. A topic of the same name that
+            // someone created to replace it was never a standby.
             Direction::Source
                 if is_known(
                     destination,
@@ -654,8 +683,9 @@ impl<'s> Topic<'s> {
             return Act::Wait(WaitCause::LogUnread);
         };
 
-        // While both clusters have clients, a new topic may belong to either. A topic that exists
-        // on both has to wait, because a single record may be a mistake.
+        // While both clusters have clients, a new topic may belong to either. If only the source
+        // has it and it has records, it is mirrored from there. A topic that exists on both has to
+        // wait, because a single record may have been written by mistake.
         let is_in_use_at_source =
             is_written.source && self.recorded == Direction::Open && pair.is_source_active;
 
@@ -671,8 +701,8 @@ impl<'s> Topic<'s> {
             }
             Direction::Source => Act::Wait(WaitCause::NoActiveCluster),
 
-            // A switch of all topics includes the topics that would otherwise be left on the old
-            // cluster.
+            // A switch of all topics to the destination also mirrors the topics that only the
+            // source has. They would otherwise be left on the old cluster.
             Direction::Destination if is_only_at_source => {
                 if is_in_use_at_source || pair.snapshot.is_switching_all {
                     Act::Claim
@@ -691,7 +721,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The update to this site's command record that the other site's records require.
+    /// Returns the update to this site's stored commands for the topic that the other site's state
+    /// records require, such as accepting its latest command.
     fn update(&self, name: &Arc<str>) -> Option<Update> {
         let positions = &self.positions;
         let Positions { ours, theirs, .. } = positions;
@@ -708,8 +739,9 @@ impl<'s> Topic<'s> {
             && theirs.commands.is_none()
             && theirs.turn > 0
         {
-            // Version 0.3.0 does not store this site's command. It is still mirroring, so its next
-            // stop is later than this command.
+            // The other site runs version 0.3.0, which does not store that it has accepted this
+            // site's command. It is still mirroring, so its next stop is later than this command.
+            // `later_turn` stores that order.
             let own = ours.own().filter(|own| own.later_turn.is_none())?;
             Commands {
                 own: Some(Promotion {
@@ -730,13 +762,14 @@ impl<'s> Topic<'s> {
     }
 }
 
-/// The site that has lost its records of a topic, although its cluster still has that topic.
+/// Returns the site that has lost its state records of a topic, although its cluster still has that
+/// topic.
 fn site_with_lost_records(
     facts: &TopicFacts,
     positions: &Positions,
     snapshot: &Snapshot,
 ) -> Option<Side> {
-    // Records can be missing only if the mirror has run as part of a pair.
+    // State records can be missing only if the mirror has run as part of a pair.
     if !positions.link.counts_turns() {
         return None;
     }
@@ -759,8 +792,8 @@ fn site_with_lost_records(
     })
 }
 
-/// True if the records know the listed topic. Only the name identifies a topic that has no id, or
-/// that had none when the `other` site copied it.
+/// True if the existing topic `log` has one of the `known` IDs from the state records. If it has no
+/// ID, or had none when the `other` site copied it, the matching name has to be enough.
 fn is_known(log: Log, known: &[TopicId], other: &Site) -> bool {
     let had_no_id = other.has_copied_without_id() && known.iter().all(|id| id.is_zero());
     log.id()

@@ -1,5 +1,9 @@
-//! The result of planning for a pair of mirrors: which cluster is active for each topic, what the
-//! mirror does next, and why it waits. The parent module makes these decisions.
+//! The result of planning for a pair, two mirrors in opposite directions: which cluster is active
+//! for each topic, what one of the mirrors does next, and why it waits. The parent module makes
+//! these decisions from the state records that each cluster's site keeps in its state topic.
+//!
+//! A *command* is a switch or failover, which makes a cluster active. A *turn* is a period in which
+//! one mirror replicates a topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +18,10 @@ use crate::state_topic::commands::{Commands, Promotion, Scope};
 /// The mirror's next action for a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Copies the topic, or completes its stop.
+    /// Replicates the topic, or completes the switch or failover that makes its copy writable.
     Copy,
-    /// Claims the topic, and starts it if the plan is the same afterwards.
+    /// Announces in the state topic that this mirror is about to replicate the topic (a *claim*).
+    /// It then plans again, and starts only if the result is the same.
     Claim,
     /// Stops mirroring a copy that was made writable manually, and records the conflict.
     Release,
@@ -28,7 +33,7 @@ pub enum Act {
 pub enum WaitCause {
     /// The source's state topic has not been read.
     PairUnread,
-    /// The view of the source's state topic is older than the turn of this mirror.
+    /// What this process has read of the source's state topic predates the turn of this mirror.
     OldView,
     /// A topic listing or a log end offset has not been read.
     LogUnread,
@@ -38,8 +43,9 @@ pub enum WaitCause {
     TheirTurn,
     /// Clients use the destination.
     ActiveHere,
+    /// Both clusters were made active, and an operator must choose one.
     Conflict,
-    /// Both clusters have the topic, and no record says which is the original.
+    /// Both clusters have the topic, and no state record says which is the original.
     NoActiveCluster,
     /// The source has only the copy of a topic that was deleted at the destination.
     Deleted,
@@ -65,7 +71,7 @@ impl WaitCause {
     }
 }
 
-/// Why the copy of a topic may be neither fenced nor repaired.
+/// Why truemirror may neither deny writes to the copy of a topic, nor truncate or delete it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoStandby {
     /// A required fact has not been read yet.
@@ -81,18 +87,20 @@ pub struct TopicPlan {
     pub direction: Direction,
     pub act: Act,
     pub phase: MirrorPhase,
+    /// The phase of the reverse mirror.
     pub phase_of_pair: MirrorPhase,
-    /// The permission to fence the destination.
+    /// The permission to deny writes to the destination topic with ACLs.
     pub fence: Result<Standby, NoStandby>,
     /// The permission to truncate or delete the destination topic.
     pub repair: Result<Standby, NoStandby>,
     /// True if the topic is mirrored because of a failover away from the destination. That failover
-    /// implies a [permit](crate::state_topic::permit::RepairPermit) to remove the unmirrored records.
+    /// implies the [approval](crate::state_topic::permit::RepairPermit) to remove the records that
+    /// only the destination has.
     pub follows_failover: bool,
-    /// The site that has lost its records of the topic. The direction is a conflict then.
+    /// The site that has lost its state records of the topic. The direction is a conflict then.
     pub lost_records_at: Option<Side>,
-    /// The command record with which a new turn would begin; `None` unless the reverse mirror is
-    /// known not to have the topic.
+    /// The commands that this site would store when it begins a new turn. `None` unless the reverse
+    /// mirror is known to be neither replicating nor claiming the topic.
     pub next_turn: Option<Commands>,
     /// True if the plan can depend on whether the logs have records.
     pub needs_logs: bool,
@@ -110,7 +118,8 @@ impl TopicPlan {
         }
     }
 
-    /// True if the plan's listings do not have the topic yet, or the end offsets of a new topic.
+    /// True if the plan was made before the topic appeared in the source's metadata, or before the
+    /// end offsets of a new topic were read.
     fn awaits_listing(&self) -> bool {
         let is_new = self.direction == Direction::Open
             && self.phase == MirrorPhase::New
@@ -120,7 +129,8 @@ impl TopicPlan {
     }
 }
 
-/// A change to this site's command record. It applies only if the record is still `old`.
+/// A change to the state record with this site's commands. It applies only if that record is still
+/// `old`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
     pub scope: Scope,
@@ -131,11 +141,13 @@ pub struct Update {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub link: Link,
-    /// The cluster of the topics that have no direction of their own.
+    /// The active cluster for topics that have no direction of their own.
     pub new_topics: Direction,
-    /// Excludes topics that are no longer mirrored, so they get no action and no [`Standby`].
+    /// The plan for each topic. Excludes topics that are no longer mirrored, so they get no action
+    /// and no [`Standby`].
     pub topics: BTreeMap<Arc<str>, TopicPlan>,
-    /// The topics that are no longer mirrored, with the directions that their records give them.
+    /// The topics that are no longer mirrored, with the directions that their state records give
+    /// them.
     pub unmirrored: BTreeMap<Arc<str>, Direction>,
     /// The unmirrored topics that applications still use, with their active clusters.
     pub(super) unmirrored_in_use: BTreeMap<Arc<str>, Side>,
@@ -162,7 +174,7 @@ impl Plan {
             .filter_map(move |(name, topic)| (topic.next_direction() == direction).then_some(name))
     }
 
-    /// A topic in a conflict has no active cluster.
+    /// Returns the topics that are active on each cluster. A topic in a conflict is in neither set.
     pub fn active_topics(&self) -> ActiveTopics {
         let topics_at = |direction| self.topics_at(direction).cloned().collect();
         let by_side = BySide {
@@ -172,8 +184,8 @@ impl Plan {
         ActiveTopics::new(by_side, self.unmirrored_in_use.clone())
     }
 
-    /// True if the mirror would start replicating this source topic, which may be newer than the
-    /// plan's listings.
+    /// True if the mirror would start replicating this source topic. The topic may have been
+    /// created after the plan was made.
     pub fn would_begin(&self, name: &str) -> bool {
         match self.topics.get(name) {
             Some(topic) if !topic.awaits_listing() => {

@@ -1,6 +1,6 @@
-//! Table tests of the planner, which decides from the state records of both sites which cluster of
-//! a pair is active for each topic, and what the mirror does next. `src/simulation/directions`
-//! explores all orders of events.
+//! Table tests of the planner. For two clusters that mirror to each other (a *pair*), it decides
+//! from the state records of both sites which cluster is active for each topic, and what the mirror
+//! does next. `src/simulation/directions` explores all orders of events.
 //!
 //! A *command* is a switch or failover, and a *turn* is a numbered period in which one mirror
 //! replicates a topic. "Here" and "ours" refer to the destination's site, "there" and "theirs" to
@@ -55,7 +55,8 @@ fn stopped_there(turn: i32) -> TopicValue {
     }
 }
 
-/// The record of a command at this time.
+/// The state record of a failover at `time_ms`. `seen_ms` is the time of the other site's last
+/// command that this site had accepted.
 fn command(turn: i32, time_ms: i64, seen_ms: Option<i64>) -> Commands {
     let own = Promotion {
         time_ms,
@@ -200,7 +201,7 @@ fn the_direction_is_derived_from_the_state_records_of_version_0_3_0() {
 }
 
 #[test]
-fn partition_history_orders_stops_that_predate_the_pair() {
+fn per_partition_state_decides_the_active_cluster_for_failovers_that_predate_the_pair() {
     let recreated = TopicValue {
         source_topic_id: NEW,
         ..stopped_here(0)
@@ -300,7 +301,7 @@ fn a_rebuilt_cluster_still_detects_a_conflict_with_the_other_site() {
 }
 
 #[test]
-fn an_early_failover_no_longer_applies_once_its_topic_is_deleted() {
+fn a_failover_just_after_mirroring_began_no_longer_applies_once_its_topic_is_deleted() {
     let mut topic = with_logs(
         facts(None, None),
         log(SOURCE, true),
@@ -309,7 +310,7 @@ fn an_early_failover_no_longer_applies_once_its_topic_is_deleted() {
     topic.destination.commands = plan_topic(Link::Mutual, topic.clone()).next_turn;
     topic.destination.record = Some(copying(1));
 
-    // The stop does not wait for a listing.
+    // The failover is stored without waiting for the destination's topic metadata.
     topic.destination.log = Log::Unknown;
     let stop = topic_after_command(Link::Mutual, &topic, PromotionCause::Failover, 5);
     topic.destination.commands = Some(stop);
@@ -365,7 +366,7 @@ fn a_later_failover_of_all_topics_overrides_one_for_an_unmirrored_topic() {
 }
 
 #[test]
-fn a_failover_counts_despite_a_stale_record_of_a_recreated_topic() {
+fn a_failover_counts_despite_a_stale_state_record_of_a_recreated_topic() {
     let old_turn = TopicValue {
         source_topic_id: NEW,
         destination_topic_id: NEW,
@@ -386,7 +387,7 @@ fn a_failover_counts_despite_a_stale_record_of_a_recreated_topic() {
 }
 
 #[test]
-fn a_write_on_the_standby_does_not_reverse_an_empty_topic() {
+fn a_write_on_the_standby_does_not_reverse_the_mirroring_direction_of_an_empty_topic() {
     let topic = with_logs(
         facts(Some(copying(1)), None),
         log(SOURCE, false),
@@ -451,7 +452,7 @@ fn a_new_topic_follows_the_last_failover_of_all_topics() {
 }
 
 #[test]
-fn an_old_versions_stop_of_all_topics_sets_the_direction_of_new_topics() {
+fn a_failover_of_all_topics_by_an_old_version_sets_the_direction_of_new_topics() {
     let stopped = TopicValue {
         stopped_with_all: true,
         ..stopped_there(2)
@@ -467,7 +468,7 @@ fn an_old_versions_stop_of_all_topics_sets_the_direction_of_new_topics() {
 }
 
 #[test]
-fn fencing_and_repair_require_a_confirmed_direction_and_readable_state() {
+fn denying_writes_or_removing_records_requires_a_confirmed_direction_and_readable_state() {
     use NoStandby::{NoCommand, NotCopied, Unread};
     let first_copy = facts(Some(copying(1)), None);
     let of_empty_topic = with_logs(
@@ -571,7 +572,7 @@ fn begun_at_destination(topics: Vec<(&str, TopicFacts)>) -> Plan {
 }
 
 #[test]
-fn new_topics_follow_once_all_topics_were_switched_individually() {
+fn new_topics_are_active_on_the_new_cluster_once_all_topics_were_switched_one_by_one() {
     let planned = begun_at_destination(vec![
         ("moved", switched_to_source()),
         ("new", declared_on_both()),
@@ -596,7 +597,7 @@ fn a_stale_topic_listing_is_not_mistaken_for_a_switch_of_all_topics() {
 }
 
 #[test]
-fn a_new_topic_is_not_fenced_while_both_clusters_have_active_topics() {
+fn writes_to_a_new_topics_copy_are_not_denied_while_both_clusters_have_active_topics() {
     let fence_beside = |other: TopicFacts| {
         let planned = plan(&Snapshot {
             topics: [
@@ -627,7 +628,7 @@ fn a_new_topic_is_not_fenced_while_both_clusters_have_active_topics() {
 }
 
 #[test]
-fn one_topic_in_conflict_does_not_block_new_topics() {
+fn one_topic_that_is_active_on_both_clusters_does_not_block_mirroring_new_topics() {
     let mut released = facts(Some(copying(1)), None);
     released.held_configs = HeldConfigs::Removed;
     let new = with_logs(facts(None, None), log(SOURCE, true), Log::Absent);
@@ -693,7 +694,7 @@ fn a_site_that_lost_its_state_topic_does_not_mirror_into_its_empty_topics() {
 }
 
 #[test]
-fn a_switch_waits_for_a_new_topic_whose_logs_are_not_read() {
+fn a_switch_waits_for_a_new_topic_whose_end_offsets_are_not_read_yet() {
     let unread = |id| Log::Listed {
         id,
         is_written: None,

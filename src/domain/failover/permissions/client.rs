@@ -13,7 +13,8 @@ use super::outcome::{PermissionChange, PermissionWarning, PermissionsOnBoth};
 use super::tally::{CommonLoss, LostPermission, Need, Tally};
 use crate::access::acls::{AclRule, Operation};
 
-/// The other operations on a topic. Create is left out, because the mirrored topic already exists.
+/// The operations on a topic other than Read and Write. Create is left out, because the mirrored
+/// topic already exists.
 const OTHERS_ON_TOPIC: [Operation; 5] = [
     Operation::Delete,
     Operation::Alter,
@@ -38,11 +39,13 @@ pub(super) struct Client<'a> {
 /// What happens to a client's groups, or to its transactional IDs.
 #[derive(Default)]
 struct Identities<'a> {
-    /// The client may keep at least one name.
+    /// The client may still be able to use at least one group or transactional ID on the
+    /// destination.
     keeps_one: bool,
-    /// The ACLs that name the client, and cover only resources that the destination denies.
+    /// The source ACLs that name the client, and cover only resources that the destination denies
+    /// to it.
     lost_grants: BTreeSet<&'a AclRule>,
-    /// One example for each warning.
+    /// For each kind of warning, one example of an ACL that the destination lacks.
     warnings: BTreeMap<PermissionWarning, AclRule>,
 }
 
@@ -64,7 +67,8 @@ impl<'a> Client<'a> {
             let outcomes = [Operation::Read, Operation::Write]
                 .map(|operation| self.judge_use(topics, &run, &permissions, operation, tally));
 
-            // One finding about a topic is enough.
+            // Other operations are reported only if Read and Write are not affected, because one
+            // finding about a topic is enough.
             if outcomes.into_iter().all(PermissionChange::is_safe)
                 && !permissions.is_like_everybody()
                 && let Some(operation) = permissions.first_loss(&OTHERS_ON_TOPIC)
@@ -79,7 +83,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Judges Read or Write on a run of topics.
+    /// Compares the permission for Read or Write on a run of topics, adds the result to `tally`,
+    /// and returns it.
     fn judge_use(
         &mut self,
         topics: &Names<'a>,
@@ -114,7 +119,8 @@ impl<'a> Client<'a> {
         let needed_acl = || topics.needed_acl(self.principal, run, operation);
         match outcome {
             PermissionChange::Unused | PermissionChange::Kept => {}
-            // This loss is already reported for `User:*`.
+            // The principal has only the permissions of all users here, so this loss is already
+            // reported for `User:*`.
             _ if permissions.is_like_everybody() => {}
             PermissionChange::Uncertain(warning) => {
                 tally.lose_permissions(LostPermission::Uncertain(warning), [needed_acl()], runs)
@@ -156,14 +162,15 @@ impl<'a> Client<'a> {
         self.report(found, Operation::Read, &self.reads, tally);
     }
 
-    /// Most producers do not use transactions, so losing a permission of `User:*` is only a
-    /// warning.
+    /// Checks the client's transactional IDs. Most producers do not use transactions, so losing a
+    /// permission that it has only through `User:*` is just a warning.
     pub(super) fn judge_transactional_ids(&self, ids: &Names<'a>, tally: &mut Tally) {
         let others = [Operation::TwoPhaseCommit];
         let found = self.identities(ids, Operation::Write, &others, &self.writes);
         self.report(found, Operation::Write, &self.writes, tally);
     }
 
+    /// Reports a principal that has credentials on the source, but not on the destination.
     pub(super) fn judge_missing_login(&self, tally: &mut Tally) {
         let topics = self.topics();
         if !self.named.is_empty() {
@@ -181,7 +188,8 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// `topics` are those for which a client needs one of the names.
+    /// Checks `operation` on all groups or all transactional IDs (`names`). `topics` are those for
+    /// which the client needs one of them: the topics it reads, or those it writes.
     fn identities(
         &self,
         names: &Names<'a>,
@@ -236,8 +244,8 @@ impl<'a> Client<'a> {
         found
     }
 
-    /// ACLs do not show for which topics a client uses a group or transactional ID, so a loss
-    /// affects all of its topics.
+    /// Adds the losses in `found` to the tally. ACLs do not show for which topics a client uses a
+    /// group or transactional ID, so a loss affects all of its topics.
     fn report(
         &self,
         mut found: Identities<'a>,
@@ -250,7 +258,7 @@ impl<'a> Client<'a> {
             tally.lose_permissions(self.refusal, permissions, &self.named);
 
             // The principal may not actually use the topics that it can access only through
-            // `User:*`.
+            // `User:*`, so those get just a warning.
             let mut named = IndexSet::default();
             named.mark(&self.named);
             let others = named.split(topics).unmarked;

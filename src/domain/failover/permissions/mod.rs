@@ -2,8 +2,9 @@
 //! after a switch or failover. `access::authorizer` evaluates the individual requests.
 //!
 //! ACLs show what a principal may do, not what it actually does. A lost permission therefore counts
-//! as a denial only if a source ACL grants it by name to a client of the topics, or if no client
-//! keeps it. Any other loss is only a warning, a [`PermissionWarning`].
+//! as a denial only if a source ACL grants it to a named principal that uses the topics, or if no
+//! principal keeps it, so that the real clients must be affected. Any other loss is only a warning,
+//! a [`PermissionWarning`].
 
 mod client;
 mod names;
@@ -25,9 +26,9 @@ use crate::access::authorizer::{Authorizer, EVERYBODY};
 use crate::access::own_principals::state_topic_users;
 use crate::side::{BySide, Side};
 
-/// The facts of a comparison.
+/// The input of a comparison.
 pub struct Facts<'f> {
-    /// The authorizers as they would be after a switch.
+    /// The authorizers of both clusters, with the ACLs as they would be after a switch.
     pub authorizers: BySide<&'f Authorizer>,
     pub topics: &'f BTreeSet<Arc<str>>,
     pub state_topic: &'f str,
@@ -39,7 +40,7 @@ pub struct Facts<'f> {
     pub without_login: &'f BTreeSet<Arc<str>>,
 }
 
-/// Finds what the applications of some topics lose in a switch.
+/// Finds the permissions that the applications of `facts.topics` would lose in a switch.
 pub fn compare(facts: &Facts<'_>) -> PermissionComparison {
     let topics = Names::new(ResourceType::Topic, facts.topics, facts.authorizers);
     let groups = Names::all_possible(ResourceType::Group, facts.authorizers);
@@ -75,7 +76,8 @@ pub fn compare(facts: &Facts<'_>) -> PermissionComparison {
         tally.account_for(&client.topics());
     }
 
-    // An unknown client works where everybody may read and write.
+    // The clients of a topic may be unknown, because no ACL names them. That is harmless if
+    // everybody may read and write the topic on the destination.
     let mut harmless = topics.runs(EVERYBODY);
     if !(facts.is_ignored)(EVERYBODY) {
         harmless.retain(|run| {
@@ -96,9 +98,10 @@ struct OwnPrincipals<'f> {
 }
 
 impl<'f> OwnPrincipals<'f> {
-    /// Only truemirror writes to the state topic, so an ACL that allows this by name reveals its
-    /// mapped principal. On a source, truemirror may need only Read, which other tools can have
-    /// too.
+    /// Finds truemirror's principals from the ACLs of its internal state topic. Only truemirror
+    /// writes to that topic, so a principal that is allowed to by name is `certain` to be
+    /// truemirror's, even if the broker has mapped its name. On a source, truemirror may need only
+    /// Read. Other tools can have that too, so such a principal is only `possible`.
     fn of(facts: &Facts<'f>) -> Self {
         let users_on = |side: Side, operation| -> BTreeSet<&'f str> {
             let authorizer: &'f Authorizer = facts.authorizers[side];
@@ -110,7 +113,8 @@ impl<'f> OwnPrincipals<'f> {
         at.source.extend(facts.own_principals.source);
         at.destination.extend(facts.own_principals.destination);
 
-        // An application of the source can have the name that truemirror has at the destination.
+        // An application on the source can have the name that truemirror has on the destination. So
+        // that name counts as truemirror's only if no topic ACL of the source names it.
         let source_acls = facts.authorizers.source.acls.of_type(ResourceType::Topic);
         let named_at_source: BTreeSet<&str> = source_acls.map(|rule| &*rule.principal).collect();
         let only_at_destination = at.destination.difference(&named_at_source);

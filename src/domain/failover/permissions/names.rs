@@ -20,9 +20,9 @@ pub(super) type Run = Range<usize>;
 pub(super) struct Names<'a> {
     kind: ResourceType,
     authorizers: BySide<&'a Authorizer>,
-    /// Sorted by class, and within a class by name.
+    /// Sorted by class (see `classes`), and within a class by name.
     names: Vec<Arc<str>>,
-    /// The names of a class have equal [`WildcardPermissions`] at each cluster.
+    /// A *class* is a range of names that have equal [`WildcardPermissions`] on each cluster.
     classes: Vec<Run>,
     /// The ACLs of both clusters, by their principal.
     named_acls: BTreeMap<&'a str, Vec<&'a AclRule>>,
@@ -31,6 +31,7 @@ pub(super) struct Names<'a> {
 /// The ACLs of a resource that apply to all users, without their patterns.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct WildcardPermissions {
+    /// The resource has at least one ACL, for any principal.
     is_guarded: bool,
     entries: BTreeSet<(Permission, Operation, Hosts)>,
 }
@@ -85,8 +86,8 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// One name for each set of resources that the ACLs distinguish. An application can choose any
-    /// name for a group or a transactional ID.
+    /// Builds the names for groups or transactional IDs. An application can choose any name for
+    /// those, so this makes up one name for each set of resources that the ACLs distinguish.
     pub(super) fn all_possible(kind: ResourceType, authorizers: BySide<&'a Authorizer>) -> Self {
         let mut names = BTreeSet::from([Arc::from(ANY_ENDING.to_string())]);
         for rule in acls_of_both(authorizers, kind) {
@@ -109,7 +110,8 @@ impl<'a> Names<'a> {
         self.named_acls.keys().copied()
     }
 
-    /// Covers all names. Each ACL of the principal applies to a whole run, or to no name in it.
+    /// Splits all names into runs, so that each ACL of the principal applies to a whole run, or to
+    /// no name in it.
     pub(super) fn runs(&self, principal: &str) -> Vec<Run> {
         let rules = self
             .named_acls
@@ -132,7 +134,8 @@ impl<'a> Names<'a> {
         runs.map(|(start, end)| *start..*end).collect()
     }
 
-    /// The names of a class are sorted, so those that an ACL matches are contiguous.
+    /// Returns the names of `class` that the ACL matches. They are contiguous, because the names of
+    /// a class are sorted.
     fn matched_by(&self, rule: &AclRule, class: &Run) -> Run {
         if rule.pattern_type == PatternType::Literal && &*rule.resource_name == ALL_NAMES {
             return class.clone();
@@ -190,7 +193,7 @@ fn acls_of_both(
 #[derive(Debug, Default)]
 pub(super) struct IndexSet(Vec<bool>);
 
-/// Runs split into their marked and unmarked parts.
+/// Runs split into the parts that are in an `IndexSet` (`marked`), and those that are not.
 #[derive(Debug, Default)]
 pub(super) struct Split {
     pub(super) marked: Vec<Run>,
