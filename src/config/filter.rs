@@ -28,7 +28,7 @@ pub struct NamePatterns {
 #[derive(Clone, Default)]
 struct Compiled {
     texts: Vec<Arc<str>>,
-    /// Sorted by symbols.
+    /// The patterns that need no regex engine, sorted by their `symbols`.
     simple: Vec<Simple>,
     regexes: Vec<(Arc<str>, Regex)>,
 }
@@ -236,15 +236,17 @@ impl TopicFilter {
             .flat_map(|original| self.include.matching(original))
     }
 
-    /// True if the mirror must skip `copy`, because a ring of mirrors would replicate it endlessly,
-    /// each time under a longer name: see [`TopicPrefix::closes_cycle`]. A topic that is included by
-    /// its exact name is still mirrored, since such a pattern cannot match a longer name.
+    /// True if the mirror must skip `copy`, because mirrors that form a cycle (such as east to west
+    /// and west to east) would replicate it endlessly, adding a topic prefix each time: see
+    /// [`TopicPrefix::closes_cycle`]. A topic that is included by its exact name is still mirrored,
+    /// since such a pattern cannot match a longer name.
     pub fn closes_cycle(&self, copy: &str) -> bool {
         let is_its_name = |pattern: &str| pattern.replace('\\', "") == self.prefix.at_source(copy);
         self.prefix.closes_cycle(copy) && !self.matching_includes(copy).any(is_its_name)
     }
 
-    /// True if the filter selects both copies with the same pattern.
+    /// True if the filter selects both destination topics, and a single `include` pattern matches
+    /// both.
     pub fn selects_together(&self, first: &str, second: &str) -> bool {
         let matches_second =
             |pattern: &str| self.matching_includes(second).any(|other| other == pattern);
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn two_names_are_selected_together_only_by_a_single_pattern() {
+    fn two_topics_count_as_selected_together_only_if_one_include_pattern_matches_both() {
         let filter = TopicFilter {
             include: patterns(&["orders", "stock", "pay-.*"]),
             exclude: patterns(&["pay-test"]),

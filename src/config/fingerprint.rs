@@ -16,7 +16,8 @@ use super::{Config, Groups, Mirror, OnUnselected};
 /// 64 bits for a different hash.
 const SCHEME: u64 = 0x746d_0001;
 
-/// False if a fingerprint is absent or uses another scheme, as during an upgrade.
+/// True if two fingerprints prove that the configurations differ. False if one of them is absent or
+/// uses another hash scheme, as during an upgrade.
 pub fn are_known_to_differ(first: u64, second: u64) -> bool {
     first >> 32 == second >> 32 && first != second
 }
@@ -25,16 +26,17 @@ pub fn are_known_to_differ(first: u64, second: u64) -> bool {
 struct Checksum(u32);
 
 impl Checksum {
-    /// A key without values adds nothing. Pass no value for a new setting while it has its default,
-    /// so that existing fingerprints stay the same.
+    /// Adds a setting to the checksum. A key without values adds nothing. So pass no value for a
+    /// new setting while it has its default, and existing fingerprints stay the same.
     fn add(&mut self, key: &str, values: impl IntoIterator<Item: Display>) {
         for value in values {
             self.0 = crc32c::crc32c_append(self.0, format!("{key}={value}\0").as_bytes());
         }
     }
 
-    /// The keys and their order are part of the fingerprint, which running processes and the state
-    /// topic already hold. So neither may change.
+    /// Adds all settings of a mirror. Neither the keys nor their order may change: the result is
+    /// compared with fingerprints that other versions have computed, in running processes and in
+    /// truemirror's internal state topic.
     fn add_mirror(&mut self, mirror: &Mirror) {
         self.add_later_keys(mirror);
         self.add_selection(mirror);
@@ -42,7 +44,8 @@ impl Checksum {
         self.add_choices(mirror);
     }
 
-    /// The newer settings, which add nothing while they have their defaults.
+    /// Adds the settings that are newer than the hash scheme. They add nothing while they have
+    /// their defaults.
     fn add_later_keys(&mut self, mirror: &Mirror) {
         let prefix = &mirror.topics.filter.prefix;
         let start = match mirror.topics.start {
@@ -120,7 +123,8 @@ impl Checksum {
         self.add("times", times.map(|time| time.as_nanos()));
     }
 
-    /// Choices are hashed as flags, because the name of an enum variant may change.
+    /// Adds the boolean and enum settings. Enums are hashed as booleans, because the name of a
+    /// variant may change.
     fn add_choices(&mut self, mirror: &Mirror) {
         let policy = &mirror.policy;
         let switches = [
@@ -160,8 +164,8 @@ impl Config {
 }
 
 impl Mirror {
-    /// The fingerprint of one mirror, for its record in the state topic. Never 0, which means
-    /// unknown.
+    /// The fingerprint of one mirror, which is stored in truemirror's internal state topic. Never
+    /// 0, which means unknown there.
     pub fn fingerprint(&self) -> i64 {
         let mut checksum = Checksum::default();
         checksum.add_mirror(self);
@@ -184,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fingerprint_of_a_file_is_the_same_in_every_version() {
+    fn the_fingerprint_of_a_default_configuration_is_the_same_in_every_version() {
         assert_eq!(config("").fingerprint(), 0x746d_0001_3fae_dfab);
         assert_eq!(
             config("groups.sync = true").fingerprint(),
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fingerprint_of_an_older_version_raises_no_alarm() {
+    fn a_fingerprint_from_an_older_hash_scheme_does_not_count_as_a_different_configuration() {
         for theirs in [0, 0x9d3c_51e2_07aa_41f8] {
             assert!(!are_known_to_differ(config("").fingerprint(), theirs));
         }

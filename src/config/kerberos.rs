@@ -61,7 +61,7 @@ pub(crate) fn read_kdcs(section: &Section<'_>) -> Vec<String> {
     kdcs.into_iter().map(|kdc| kdc.text).collect()
 }
 
-/// Java also accepts a keytab name with a `FILE:` prefix.
+/// Returns the path in a keytab name. As in Java, the name may have a `FILE:` prefix.
 fn keytab_path(name: &str) -> PathBuf {
     match name.split_once(':') {
         Some((kind, path)) if kind.eq_ignore_ascii_case("FILE") => path.into(),

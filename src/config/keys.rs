@@ -40,7 +40,8 @@ pub(super) fn read(root: &Section<'_>) -> Config {
     let group = root.read("group", read_group);
     let peers = root.read("peers", |peers| peers.read("security", read_security));
 
-    // This table is finished later, because its memory limit is checked against the mirrors.
+    // This table is read without `root.read`, and `finish` is called on it below, because its
+    // memory limit can be checked only after the mirrors have been read.
     let limits_table = root.section("limits");
     let limits = read_limits(&limits_table);
     let verify = root.read("verify", read_verify);
@@ -150,7 +151,7 @@ fn read_verify(section: &Section<'_>) -> Verify {
     }
 }
 
-/// The upper limit is Kafka's own `socket.request.max.bytes`.
+/// Reads `request_max_bytes`. Its upper limit is the default of Kafka's `socket.request.max.bytes`.
 fn read_request_max_bytes(limits: &Section<'_>) -> usize {
     const KEY: &str = "request_max_bytes";
     let bytes = limits.memory(KEY, 1 << 20);
@@ -372,8 +373,8 @@ pub fn is_topic_name(text: &str) -> bool {
         && text.chars().all(plain)
 }
 
-/// A mirror's name follows the rules for topic names, because it appears in metrics, logs and state
-/// records.
+/// Checks that a name follows the rules for topic names, because it appears in metrics, logs and
+/// state records. It must also differ from the names of the `earlier` mirrors.
 fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     let text = name.text.as_str();
 
@@ -394,7 +395,8 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     }
 }
 
-/// The two mirrors of a pair need different names, because their state records are keyed by name.
+/// Reads `pair`, the name of the mirror in the opposite direction. It must differ from this
+/// mirror's `name`, because the stored state of a mirror is keyed by its name.
 fn read_pair(section: &Section<'_>, name: Option<&Text>) -> Option<String> {
     let pair = section.optional_text("pair")?;
     if !is_topic_name(&pair.text) || name.is_some_and(|name| name.text == pair.text) {
@@ -543,7 +545,7 @@ fn read_append(section: &Section<'_>) -> Append {
     }
 }
 
-/// `None` without a limit.
+/// Reads `max_bytes_per_second`; `None` if no limit is set.
 fn read_rate(section: &Section<'_>) -> Option<usize> {
     const NO_LIMIT: usize = usize::MAX;
 

@@ -2,6 +2,9 @@
 //! reports all errors at once. It opens no connections or ports.
 //!
 //! Other modules get their part of [`Config`] parsed and checked, and do not check it again.
+//!
+//! A *site* is a cluster with the truemirror processes that write to it. A *pair* is two mirrors in
+//! opposite directions between two sites. Both sites can share one file, a *pair configuration*.
 
 mod acls;
 mod address;
@@ -83,7 +86,7 @@ pub struct Config {
     pub listener: Listener,
     /// The port for metrics, health and status.
     pub http: Http,
-    /// The state topic.
+    /// The internal topic in which truemirror stores the state of its mirrors.
     pub state: State,
     /// The consumer group that shares the work between processes.
     pub group: Group,
@@ -248,7 +251,7 @@ pub struct Log {
     pub level: String,
     /// Text or JSON.
     pub format: LogFormat,
-    /// Hides keys and values of records in logs, reasons and the output of commands.
+    /// Hides keys and values of records in logs, error messages and the output of commands.
     pub hide_records: bool,
 }
 
@@ -266,12 +269,12 @@ pub enum LogFormat {
 pub struct Mirror {
     /// A unique name of 1 to 249 characters that are valid in topic names.
     pub name: String,
-    /// The mirror in the opposite direction. When either has stopped a topic, the other starts
-    /// mirroring it.
+    /// The name of the mirror in the opposite direction. When a switch or failover ends the
+    /// mirroring of a topic in one direction, the other mirror starts mirroring it.
     pub pair: Option<String>,
     /// Interval for reading topics, leaders and configs of both clusters.
     pub metadata_refresh_interval: Duration,
-    /// Detect or deny other writers.
+    /// Whether other producers' writes to mirrored topics are only detected, or denied by an ACL.
     pub read_only: ReadOnlyPolicy,
     /// `[mirror.source]`
     pub source: Source,
@@ -315,7 +318,8 @@ pub struct Topics {
     pub filter: TopicFilter,
     /// Where mirroring of a new topic starts.
     pub start: Start,
-    /// The topics whose batches are never merged, by their names on the source.
+    /// The topics whose record batches are never merged into larger batches, by their names on the
+    /// source.
     pub join_exclude: NamePatterns,
     /// Topic configs that truemirror does not copy.
     pub config_exclude: NamePatterns,
@@ -336,7 +340,8 @@ impl Topics {
 /// `mirror.topics.on_unselected`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnUnselected {
-    /// Reloading the configuration stops the topic, as `truemirror stop` does.
+    /// Reloading the configuration ends the mirroring of the topic and makes it writable, as
+    /// `truemirror stop` does.
     #[default]
     Stop,
     /// The mirrored topic stays read-only, and mirroring resumes when it is selected again.
@@ -383,14 +388,14 @@ pub struct Quotas {
 /// `[mirror.fetch]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// Long polls at each source broker.
+    /// The number of concurrent Fetch loops for each source broker.
     pub fetchers_per_broker: usize,
     /// Maximum bytes of a response.
     pub max_bytes: i32,
     /// Maximum bytes of one partition in a response, at most `max_bytes`.
     pub partition_max_bytes: i32,
-    /// True if `max_bytes` or `partition_max_bytes` is set explicitly. Both then also limit the
-    /// Fetch responses for a backlog.
+    /// True if `max_bytes` or `partition_max_bytes` is set explicitly. Both then also apply to the
+    /// otherwise larger Fetch requests with which lagging partitions catch up.
     pub has_fixed_sizes: bool,
     /// A broker delays its response until it has this many bytes, at most for `max_wait`.
     pub min_bytes: i32,
@@ -407,7 +412,7 @@ impl Fetch {
         (at_most(self.max_bytes), at_most(self.partition_max_bytes))
     }
 
-    /// Like `sizes`, for a request that fetches the backlog of `partitions` partitions.
+    /// Like `sizes`, for a request with which `partitions` lagging partitions catch up.
     pub fn backlog_sizes(&self, bytes: usize, partitions: usize) -> (usize, usize) {
         let (max_bytes, partition_bytes) = self.sizes(bytes);
         if self.has_fixed_sizes {
@@ -431,11 +436,13 @@ pub struct Append {
     pub max_bytes_per_second: Option<usize>,
 }
 
-/// `[mirror.fill]`
+/// `[mirror.fill]`: how the destination skips offsets that have no record on the source, for
+/// example after retention or compaction. To *fill* them is to append placeholder records, so that
+/// the next real record gets its source offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
-    /// The maximum number of offsets to fill before a log that starts above offset 0. A partition
-    /// that needs more becomes FAILED, unless the method is a takeover.
+    /// The maximum number of offsets to fill below the source's log start offset. A partition that
+    /// needs more becomes FAILED, unless `method` is `Takeover`, which appends nothing.
     pub prefix_limit: i64,
     /// How to skip offsets without records where plain appends would be slow.
     pub method: Method,
@@ -444,8 +451,9 @@ pub struct Fill {
 }
 
 impl Fill {
-    /// The highest source log start offset at which mirroring can begin. A takeover moves the
-    /// destination's log start offset without appends, so it has no limit.
+    /// The highest source log start offset at which mirroring can begin. With `Method::Takeover`
+    /// there is no limit: truemirror then joins the destination as a broker, and moves the log
+    /// start offset without appends.
     pub const fn longest_prefix(&self) -> i64 {
         match self.method {
             Method::Takeover => i64::MAX,
@@ -461,9 +469,10 @@ pub struct Policy {
     pub on_gap: OnGap,
     /// What to do about a destination topic that has diverged from its source.
     pub on_divergence: OnDivergence,
-    /// Saves the records that only the destination has, before truemirror deletes a topic.
+    /// Before truemirror deletes a diverged topic, it saves the records that only the destination
+    /// has to a separate topic.
     pub rescue: bool,
-    /// Denies writes to the mirrored topics on the standby.
+    /// Uses ACLs to deny writes to the mirrored topics on the standby cluster.
     pub fence_standby: bool,
     /// Clients reach both clusters of a pair through one bootstrap address.
     pub shared_address: bool,

@@ -1,6 +1,8 @@
-//! The entry points that load and validate a configuration from a file or a string. The two sites
-//! of a pair can share one file, so the caller may choose the site to read it for. The individual
+//! The entry points that load and validate a configuration from a file or a string. The individual
 //! settings are defined in `keys` and `security_keys`.
+//!
+//! Two sites that mirror in opposite directions can share one file, a *pair configuration*. So the
+//! caller may choose the site to read it for.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -23,7 +25,7 @@ use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
 /// processes of several brokers share one configuration file.
 const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
 
-/// A mistaken path, such as /dev/zero, could be endless.
+/// The size limit for a file. A mistaken path, such as /dev/zero, could be endless.
 const LARGEST_FILE_BYTES: u64 = 1 << 20;
 
 impl Config {
@@ -76,9 +78,10 @@ impl Config {
 }
 
 impl Security {
-    /// Reads the credentials with which a command calls a running process. The file can contain the
-    /// settings of a `[....security]` table, a Kafka client's properties, or a whole configuration.
-    /// In the last case, the command authenticates in the same way as the processes of `site`.
+    /// Reads the credentials with which a CLI command calls a running process. The file can contain
+    /// the settings of a `[....security]` table, a Kafka client's properties, or a whole
+    /// configuration. In the last case, the command uses `[peers.security]`, with which the
+    /// processes of `site` call each other.
     pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
         let (file, bytes) = read_bytes(path)?;
 
@@ -105,8 +108,8 @@ impl Security {
         read_document(document, &root, read_security)
     }
 
-    /// If the text is not a valid whole configuration either, returns the errors for a security
-    /// table.
+    /// Parses `text` as a security table, or else as a whole configuration. If both fail, returns
+    /// the errors of the first attempt.
     fn parse_toml(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
         Self::parse(file, text).or_else(|errors| match Config::parse(file, text, site) {
             Ok(config) => Ok(config.peers),
@@ -148,7 +151,8 @@ fn without_spans(file: &str, root: Spanned<DeTable<'_>>) -> Result<toml::Table, 
         .map_err(|error| ConfigErrors::whole_file(file, error.message().to_owned()))
 }
 
-/// Returns the other site, if the file is a pair configuration.
+/// Rewrites the tables in `root` for `site`. Returns the name of the other site, if the file is a
+/// pair configuration.
 fn resolve_site(
     file: &str,
     root: &mut Spanned<DeTable<'_>>,

@@ -115,7 +115,7 @@ pub struct Property {
     pub key: String,
     /// An option of the login module, if the key is `sasl.jaas.config`.
     pub option: Option<String>,
-    /// The files that placeholders in the value name.
+    /// The files that placeholders in the value, such as `${file:PATH:KEY}`, refer to.
     pub other_files: Vec<PathBuf>,
 }
 
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_depends_on_the_files_of_its_password() {
+    fn the_watched_files_of_a_key_store_include_those_that_hold_its_password() {
         let password = SecretSource::Property(Property {
             file: "client.properties".into(),
             key: "ssl.keystore.password".to_owned(),

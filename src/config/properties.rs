@@ -173,7 +173,7 @@ pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<V
 /// The line without its last backslash, if the next line continues it.
 fn continued(line: &str) -> Option<&str> {
     let backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
-    // An even number of backslashes are all escaped backslashes.
+    // With an even number of backslashes, they all escape each other, and the line ends here.
     if backslashes.is_multiple_of(2) {
         return None;
     }

@@ -123,7 +123,8 @@ impl Scope {
         others.chain([Self::All]).collect()
     }
 
-    /// A name that only an ACL of this scope, or of a wider scope, applies to.
+    /// A sample resource name for probing permissions. Only an ACL of this scope, or of a wider
+    /// scope, applies to it.
     pub fn example(&self) -> String {
         match self {
             Self::Name(name) => name.clone(),
@@ -137,8 +138,9 @@ const fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-')
 }
 
-/// Escapes each dot between two name characters. Otherwise `com.acme.orders` would need permissions
-/// on all names that begin with `com`.
+/// Escapes each dot between two name characters, so that it matches only a dot. As a wildcard, the
+/// first dot in `com.acme.orders` would end the literal prefix, and truemirror would need
+/// permissions on all names that begin with `com`.
 fn with_literal_dots(pattern: &str) -> String {
     let mut text = String::new();
     let mut chars = pattern.chars().peekable();
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_becomes_names_prefixes_or_the_wildcard() {
+    fn a_regex_is_converted_to_acl_names_prefixes_or_the_wildcard() {
         for (pattern, wanted) in [
             ("orders", "orders"),
             ("com.acme.orders", "com.acme.orders"),

@@ -34,7 +34,7 @@ impl Security {
     pub fn principal(&self) -> String {
         let identity = self.tls.as_ref().and_then(|tls| tls.identity.as_ref());
         let name = match (&self.sasl, identity) {
-            // The default rule of brokers keeps the first part of a Kerberos principal.
+            // By default, brokers map a Kerberos principal to its first component.
             (Some(Sasl::Kerberos(login)), _) => {
                 login.principal.split(['/', '@']).next().unwrap_or_default()
             }
@@ -50,8 +50,8 @@ impl Security {
     }
 }
 
-/// A value that converts to a [`Security`]. Through this trait, a function of the released API
-/// accepts both this type and its frozen copy in the root crate.
+/// A value that converts to a [`Security`]. The root crate keeps its own, unchanging `Security`
+/// type so that its public API stays compatible. Through this trait, a function accepts both types.
 #[doc(hidden)]
 pub trait ToSecurity {
     fn to_security(&self) -> Security;
@@ -63,8 +63,8 @@ impl ToSecurity for Security {
     }
 }
 
-/// The compiler does not dereference an argument for a generic parameter, so a reference to an
-/// `Arc`, a `Box` or a guard needs this.
+/// Lets callers pass a reference to an `Arc`, a `Box` or a lock guard. The compiler does not
+/// dereference an argument automatically if the parameter is generic.
 impl<Pointer: Deref<Target: ToSecurity> + ?Sized> ToSecurity for Pointer {
     fn to_security(&self) -> Security {
         Pointer::Target::to_security(self)

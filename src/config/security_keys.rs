@@ -54,7 +54,8 @@ fn read_properties_file(section: &Section<'_>, file: &Path, prefix: Option<Text>
     Security::default()
 }
 
-/// A properties file has no setting for the KDCs, so the table may list them.
+/// Adds the KDCs from the TOML table to the settings from a properties file, which has no setting
+/// for them.
 fn with_kdcs(section: &Section<'_>, mut security: Security, kdcs: Vec<String>) -> Security {
     if let Some(Sasl::Kerberos(login)) = &mut security.sasl {
         login.keytab.kdcs = kdcs;
@@ -65,8 +66,9 @@ fn with_kdcs(section: &Section<'_>, mut security: Security, kdcs: Vec<String>) -
     security
 }
 
-/// Reads the credentials that are set next to `properties_file`. A client may keep its own in a
-/// separate JAAS file, which truemirror does not read.
+/// Reads the username and password that the table sets next to `properties_file`. The properties
+/// file may lack them, because a Kafka client can keep them in a separate JAAS file, which
+/// truemirror does not read.
 fn read_login_beside_file(section: &Section<'_>) -> Option<Login> {
     let has_password = section.has("password_file") || section.has("password_env");
     if !(section.has("username") && has_password) {
@@ -191,7 +193,7 @@ impl EndpointKeys {
         }
     }
 
-    /// Reports the settings that are missing or invalid.
+    /// Builds the OAuth client, and reports the settings that are missing or invalid.
     fn into_client(self, section: &Section<'_>) -> Option<OauthClient> {
         const EXAMPLE_URL: &str = "\"https://login.example.org/oauth2/token\"";
 

@@ -48,7 +48,8 @@ pub(super) struct ListedServer {
     pub(super) at: usize,
 }
 
-/// The servers of the required `key`. `security` is the table for connections to them.
+/// Reads the servers in the required setting `key`. A protocol prefix must agree with `security`,
+/// the settings for connections to these servers.
 pub(super) fn read_servers(
     section: &Section<'_>,
     key: &'static str,

@@ -83,8 +83,9 @@ pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     set_text(mirror, "name", pair);
     set_text(mirror, "pair", name);
 
-    // The controllers in [destination.takeover] belong to the old destination. So the reverse
-    // mirror gets neither that table nor the fill method that needs it.
+    // `[destination.takeover]` lets truemirror join the old destination as a broker, and lists that
+    // cluster's controllers. So the reverse mirror gets neither that table nor
+    // `fill.method = "takeover"`, which needs it.
     let fill = mirror.get_mut("fill").and_then(as_table);
     if let Some(fill) = fill
         && text_of(fill, "method").as_deref() == Some("takeover")
@@ -200,7 +201,7 @@ mirror.source.cluster_id = "U"
 "#;
 
     #[test]
-    fn each_site_gets_its_own_direction_and_settings() {
+    fn each_site_reads_its_own_mirror_direction_and_overrides_from_a_shared_file() {
         for (site, wanted, policy) in [
             (
                 None,

@@ -71,7 +71,8 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     })
 }
 
-/// Brokers cannot connect to 0.0.0.0, so a wildcard address needs a separate name for this host.
+/// Reads `bind`. Brokers cannot connect to 0.0.0.0, so a wildcard address is accepted only if this
+/// host's name is configured separately (`has_host_name`).
 fn read_bind(section: &Section<'_>, has_host_name: bool) -> Option<SocketAddr> {
     const EXAMPLE: &str = "\"10.0.0.5:9095\"";
     let text = section.required_text("bind", EXAMPLE)?;

@@ -25,6 +25,7 @@ pub const CONFIG_EXCLUDE: [&str; 6] = [
 pub(crate) struct OuterKeys<'c> {
     pub(crate) state_topic: &'c str,
     pub(crate) destination_name: Option<&'c str>,
+    /// True if the mirror names a mirror in the opposite direction as its `pair`.
     pub(crate) is_paired: bool,
 }
 
@@ -64,8 +65,9 @@ pub(crate) fn read_topics(section: &Section<'_>, outer_keys: OuterKeys<'_>) -> T
         on_unselected: read_on_unselected(section),
     };
 
-    // Stopping a topic hands it over to the other mirror of the pair. A typo in a pattern must not
-    // cause that.
+    // In a pair (two mirrors in opposite directions), a topic that one mirror stops becomes
+    // writable, and the other mirror starts to replicate it back. A typo in a pattern must not
+    // cause that, so a topic that is no longer selected is never stopped.
     if is_paired {
         topics.on_unselected = OnUnselected::Keep;
     }

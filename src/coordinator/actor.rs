@@ -1,9 +1,11 @@
-//! The task that coordinates one partition of the state topic (`__mirror_state`).
+//! The task that coordinates one partition of the state topic (`__mirror_state`), in which
+//! truemirror stores the state of its mirrors.
 //!
-//! It loads the partition, announces itself there with a coordinator record, and then serves
-//! requests in a fixed order: decide on a draft of the state, append the resulting records, apply
-//! them, respond. It may decide only while this process holds its lease, which heartbeats to
-//! truemirror's own Kafka group renew. `Coordinators` chooses which partitions get an actor.
+//! It loads the partition, appends a *coordinator record* that names this process as the
+//! partition's writer, and then serves requests in a fixed order: make the changes on a draft of
+//! the state, append the resulting records, apply them, respond. It may do so only while this
+//! process holds its *lease*, a time limit that each heartbeat to truemirror's own Kafka group
+//! renews. `Coordinators` chooses which partitions get an actor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +25,8 @@ use truemirror_kafka::network::backoff::Backoff;
 use super::log::{LogError, StateLog};
 use super::model::ReadModel;
 
-/// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a
-/// producer one day after its last record by default.
+/// How often the coordinator record is written again. That keeps the producer known to the broker,
+/// which forgets a producer one day after its last record by default.
 const COORDINATOR_RECORD_INTERVAL: Duration = Duration::from_secs(4 * 60 * 60);
 
 /// Maximum number of decisions that share one draft.
@@ -36,11 +38,11 @@ const RETRIES: Backoff = Backoff {
     cap: Duration::from_secs(5),
 };
 
-/// Failed loads in a row before a WARN line. An election takes fewer.
+/// Failed loads in a row before a WARN line. A normal leader election causes fewer failures.
 const FAILURES_BEFORE_WARNING: u32 = 8;
 
-/// Pause after another process took over a partition that the group still assigns to us. The group
-/// catches up in this time.
+/// How long to wait if another process has taken over a partition that, as far as we know, is still
+/// assigned to us. The new group assignment reaches this process in that time.
 const DEPOSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// How often the actor rechecks an expired lease.
@@ -53,10 +55,12 @@ pub(super) type Reply = Box<dyn FnOnce() + Send>;
 /// gets an error and retries.
 pub(super) struct Decision(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
-/// The coordinating process.
+/// Identifies this process in the coordinator record.
 #[derive(Clone, Debug)]
 pub(super) struct ProcessIdentity {
+    /// The member ID of this process.
     pub(super) sidecar: Arc<str>,
+    /// A random ID of this run of the process.
     pub(super) incarnation: Arc<str>,
     pub(super) address: Arc<str>,
 }
@@ -65,13 +69,14 @@ pub(super) struct Actor {
     pub(super) index: i32,
     pub(super) identity: ProcessIdentity,
     pub(super) log: StateLog,
-    /// Remembers the states of a deleted state topic, so that they can be restored to a new one.
+    /// This process's in-memory copy of the state topic. It remembers the states of a deleted state
+    /// topic, so that they can be restored to a new one.
     pub(super) model: ReadModel,
     pub(super) decisions: mpsc::Receiver<Decision>,
     pub(super) wall_clock_ms: fn() -> i64,
-    /// Whether this actor still has its lease. It expires without contact with the group, because
-    /// another process may have taken over. The actor never regains it, since its states may be
-    /// stale by then.
+    /// Returns whether this actor still has its lease. The lease expires without contact with the
+    /// group, because another process may have taken over. The actor never regains it, since its
+    /// states may be stale by then.
     pub(super) may_decide: Box<dyn Fn() -> bool + Send>,
     /// Called with true after a load, and with false before a reload.
     pub(super) report_loaded: Box<dyn Fn(bool) + Send>,
@@ -149,8 +154,8 @@ impl Actor {
             );
         }
 
-        // This process may have lost the partition together with its lease. Its coordinator record
-        // would then depose the new coordinator, so it writes none without a lease.
+        // Without a lease, the group may have given the partition to another process. Writing our
+        // coordinator record would take it away from that process, so wait here.
         while !(self.may_decide)() {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
@@ -160,7 +165,8 @@ impl Actor {
 
         self.take_over(shard).await?;
 
-        // Reset after the append: the partition must be writable, too.
+        // Reset the count only now that an append has succeeded. A partition that loads but rejects
+        // writes still counts as failing.
         *failures = 0;
         debug!(
             partition = self.index,
@@ -185,7 +191,8 @@ impl Actor {
             };
 
             match received {
-                // Dropping is safe: nothing was decided or written, and the callers retry.
+                // Dropping the requests is safe: nothing was decided or written, and the callers
+                // retry.
                 Some(_) if !(self.may_decide)() => {
                     debug!(
                         partition = self.index,
@@ -203,8 +210,9 @@ impl Actor {
         }
     }
 
-    /// Appends the records that make this process the coordinator. A new log first gets the states
-    /// of a deleted state topic.
+    /// Appends the records that make this process the coordinator. If the partition has never had a
+    /// coordinator, the state topic may have been deleted and recreated, so the states that this
+    /// process remembers are written first.
     async fn take_over(&mut self, shard: &mut Shard) -> Result<(), LogError> {
         let mut records: Vec<ShardRecord> = shard.overtaken().into_iter().map(Into::into).collect();
         if !shard.is_taken_over() {
@@ -239,7 +247,8 @@ impl Actor {
         let records = draft.finish();
 
         if !records.is_empty() {
-            // Never cancel this append: a stop waits for it, at most for its time limit.
+            // Never cancel this append. On shutdown the actor waits for it, at most for the
+            // append's own timeout.
             self.log.append(shard, records).await.inspect_err(|error| {
                 warn!(
                     partition = self.index, error = %chain(error),
@@ -254,8 +263,9 @@ impl Actor {
         self.append_failover_times(shard, failover_times).await
     }
 
-    /// Records the broker's time of a failover. This is appended after the records of the failover
-    /// itself, so that an error here cannot prevent the failover.
+    /// Records when the failovers with these `keys` ended, by the broker's clock. This is appended
+    /// after the state records of the failover itself, so that an error here cannot prevent the
+    /// failover.
     async fn append_failover_times(
         &mut self,
         shard: &mut Shard,

@@ -23,7 +23,7 @@ use super::model::ReadModel;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ReadModel {
-    /// By topic: the partitions whose repair waits for an operator.
+    /// Returns, for each topic, the partitions whose repair waits for an operator.
     #[doc(hidden)]
     pub fn waiting_repairs(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<i32>> {
         let waiting = self.pick_partitions(mirror, |value| is_repair_given_up(value).then_some(()));
@@ -35,9 +35,10 @@ impl ReadModel {
         by_topic
     }
 
-    /// True if a switch or a failover has moved applications to the destination. This excludes
-    /// topics that were stopped only because the mirror no longer selects them: they have neither a
-    /// note nor a `source_watch`.
+    /// True if a switch or a failover has moved applications to the destination. Topics that became
+    /// writable only because the mirror no longer selects them do not count. They have no state
+    /// record of a switch or failover, and no `source_watch`, which looks for producers left on the
+    /// source.
     #[doc(hidden)]
     pub fn has_moved_topics(&self, mirror: &Arc<str>) -> bool {
         let watched =
@@ -55,9 +56,15 @@ impl ReadModel {
 }
 
 impl Earlier<'_> {
-    /// True if a mirror without a pair may remove records of this topic only with approval: its
-    /// destination is in production, or was until a planned switch of the topic or a start of other
-    /// topics. Otherwise `on_divergence` approves every repair.
+    /// True if a one-way mirror may remove records of this topic only with an operator's approval,
+    /// because applications may have written them. That is so if:
+    ///
+    /// - a planned switch has moved this topic away from the mirror's destination,
+    /// - an operator has restarted mirroring of other topics while applications were using the
+    ///   destination, or
+    /// - a switch or failover has moved applications to the destination.
+    ///
+    /// Otherwise the `on_divergence` setting approves every repair.
     #[doc(hidden)]
     pub fn needs_approval(&self, topic: &Arc<str>) -> bool {
         let reverses_switch = self.there.is_some_and(|(there, destination_id)| {
@@ -67,8 +74,10 @@ impl Earlier<'_> {
             })
         });
 
-        // A start command records the topics that it covers, and shows the operator only the
-        // records that those topics would lose.
+        // `TakenBack` means that an operator ran `start` while applications were using the
+        // destination. That command shows which records its topics would lose, and stores a state
+        // record for each of them. So the operator has never seen the losses of a topic without
+        // such a record.
         let taken_back = self.here.note(&NoteKind::TakenBack.of_mirror(self.mirror));
         let was_never_shown = taken_back.is_some() && self.here.topic(self.mirror, topic).is_none();
 

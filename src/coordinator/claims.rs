@@ -11,14 +11,15 @@ use truemirror_domain::state_topic::state::DesiredState;
 use crate::ReadModel;
 
 impl ReadModel {
+    /// The ACLs that the other mirrors claim, split into running and stopped mirrors.
     #[doc(hidden)]
     pub fn acl_claims(&self, mirror: &Arc<str>) -> AclClaims {
         let ours = self.mirror(mirror).unwrap_or_default();
         let mut claims = AclClaims::default();
         for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
-            // A pair keeps the ACLs of its two clusters equal. So it also takes over the ACLs that
-            // a stopped mirror from the same source has copied, and that mirror's claim does not
-            // count.
+            // A pair (two mirrors in opposite directions) keeps the ACLs of its two clusters equal.
+            // So if we belong to a pair, we also manage the ACLs that a stopped mirror from the
+            // same source has copied, and that mirror's claim does not count.
             let is_replaced_by_pair =
                 ours.pair.is_some() && theirs.source_cluster_id == ours.source_cluster_id;
             if !self.are_all_stopped(other) {
@@ -30,6 +31,8 @@ impl ReadModel {
         claims
     }
 
+    /// The group configs that mirrors from other sources claim. In a conflict, the running mirror
+    /// with the lowest name wins.
     #[doc(hidden)]
     pub fn group_config_claims(&self, mirror: &Arc<str>) -> GroupConfigClaims {
         let mut claims = GroupConfigClaims::default();
@@ -46,8 +49,8 @@ impl ReadModel {
         claims
     }
 
-    /// The quotas that other mirrors claim: one entry for each mirror that copies from another
-    /// source.
+    /// The quotas that other mirrors claim: one entry for each running mirror with a different
+    /// source cluster.
     #[doc(hidden)]
     pub fn quota_claims(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {
         let others = self.mirrors_of_other_sources(mirror).into_iter();
@@ -57,7 +60,9 @@ impl ReadModel {
             .collect()
     }
 
-    /// Mirrors with the same source read the same values, so they never undo each other's changes.
+    /// The mirrors whose source cluster differs from that of `mirror`. Only they can conflict with
+    /// it: mirrors with the same source read the same values, so they never undo each other's
+    /// changes.
     fn mirrors_of_other_sources(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let source = self.mirror(mirror).unwrap_or_default().source_cluster_id;
         let mut mirrors = self.mirrors();

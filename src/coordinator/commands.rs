@@ -1,4 +1,5 @@
-//! Looks up the command records of a mirror pair in the in-memory copy of the state topic.
+//! Looks up the recorded operator commands of a *pair* (two mirrors in opposite directions) in the
+//! in-memory copy of the state topic.
 //!
 //! Each site records its own last command, such as a switch or a failover, and the last one that it
 //! has accepted from the other site. The failback planner compares them to find the active cluster.
@@ -12,7 +13,7 @@ use truemirror_domain::state_topic::values::TopicValue;
 use super::model::ReadModel;
 
 impl ReadModel {
-    /// The command records of a mirror that belongs to a pair.
+    /// The recorded commands of a mirror that belongs to a pair, by the topics that they apply to.
     #[doc(hidden)]
     pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
         let commands = self.with_mirror_shard(mirror, |shard| {
@@ -27,8 +28,8 @@ impl ReadModel {
         commands.unwrap_or_default()
     }
 
-    /// The record of a topic, provided that the mirror has applied its config overrides since it
-    /// last started mirroring the topic.
+    /// The state record of a topic, provided that the mirror has applied its config overrides to
+    /// the destination topic since it last started mirroring it.
     #[doc(hidden)]
     pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = Scope::Topic(Arc::clone(topic)).of(mirror);

@@ -1,6 +1,6 @@
 //! Collects the [compaction](truemirror_domain::records::compaction) notes of a topic from the
 //! state topics of both clusters. These state records say in which offset ranges log compaction may
-//! have removed records, so that a comparison of the two logs can tolerate the holes.
+//! have removed records, so that a comparison of the two logs can tolerate missing offsets there.
 
 use std::sync::Arc;
 
@@ -10,8 +10,9 @@ use truemirror_domain::types::TopicId;
 
 use super::{Earlier, ReadModel};
 
-/// The notes that tell `mirror` which holes compaction has made in the topics with these ids.
-/// `here` is the state topic of its destination, `there` that of its source.
+/// Returns the compaction notes about the source and destination topics with these `ids`: that of
+/// `mirror` itself, and those of all other mirrors. `here` is the state topic of its destination,
+/// `there` that of its source.
 pub fn compaction_notes(
     mirror: &Arc<str>,
     here: &ReadModel,

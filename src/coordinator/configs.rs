@@ -21,12 +21,13 @@ impl ReadModel {
         note.source_retention().cloned()
     }
 
-    /// The values of [`Note::ConfigMismatches`], by topic.
+    /// Returns, for each topic, the mismatches in its [`Note::ConfigMismatches`].
     #[doc(hidden)]
     pub fn config_mismatches(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
         let mut noted =
             self.note_values(NoteKind::ConfigMismatches, mirror, Note::config_mismatches);
-        // An older version restarts mirroring of a topic without removing this note.
+        // An older version restarts mirroring of a topic without removing its recorded mismatches.
+        // So keep only those of topics that clients still use.
         noted.retain(|topic, _| {
             self.topic(mirror, topic)
                 .is_some_and(|record| record.belongs_to_clients())
@@ -42,8 +43,8 @@ impl ReadModel {
     }
 
     /// True if a switch or failover has left this topic with a shorter retention than its source
-    /// had, and no operator has accepted that. Its log start offset then does not tell which
-    /// records may be deleted.
+    /// had, and no operator has accepted that. The topic may then have deleted records too early,
+    /// so its log start offset does not prove that the records below it were meant to expire.
     #[doc(hidden)]
     pub fn has_unintended_retention(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.mirrors().keys().any(|mirror| {
@@ -55,8 +56,9 @@ impl ReadModel {
         })
     }
 
-    /// The values that the topic's owner intends for the configs that a mirror overrides, or could
-    /// not restore.
+    /// Returns the config values that the topic's users intend, as opposed to those now in effect.
+    /// While the topic is mirrored, these are the values that the mirror's overrides replace.
+    /// Afterwards they are the intended values of its mismatches.
     pub(super) fn owner_configs(
         &self,
         mirror: &Arc<str>,
@@ -71,7 +73,8 @@ impl ReadModel {
                 .collect();
         }
 
-        // The brokers may not report this default while the topic overrides it.
+        // `None` stands for the broker's default retention, which the brokers may not report while
+        // the topic overrides it. So use the recorded retention of the source topic instead.
         for (key, value) in &mut configs {
             if &**key == RETENTION_MS && value.is_none() {
                 *value = self

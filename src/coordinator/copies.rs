@@ -24,13 +24,15 @@ use truemirror_kafka::cluster::{Cluster, Metadata};
 use crate::ReadModel;
 
 /// What the source's state topic records about the mirrors that run in the opposite direction.
-/// Topic names include the prefix of the mirror that reads them.
+/// Topic names are given as our mirror sees them, with our topic prefix in front.
 #[derive(Debug, Default)]
 pub struct OppositeRecords {
-    /// The copies that are neither stopped nor under repair.
+    /// The copies that are still mirrored, and are not being deleted and recreated.
     pub copies: BTreeMap<Arc<str>, OppositeCopy>,
-    /// The partitions that are copied or paused, and have no known difference.
+    /// The partitions that are mirroring or paused, and have no known difference from their
+    /// originals.
     following: BTreeSet<TopicPartition>,
+    /// The consumer offsets that the opposite mirrors have committed on our source.
     synced_offsets: GroupRecords,
 }
 
@@ -74,8 +76,8 @@ fn follows_original(partition: &PartitionValue) -> bool {
 }
 
 impl ReadModel {
-    /// Makes the logs of `source` appear to start where their copies start. `self` must be the
-    /// state topic of `destination`.
+    /// Configures the connections to `source` so that a log with a late start appears to begin at
+    /// the first offset of its copy. `self` must be the state topic of `destination`.
     #[doc(hidden)]
     pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
         let model = self.clone();
@@ -92,7 +94,7 @@ impl ReadModel {
         }));
     }
 
-    /// True if the start of this copy is recorded.
+    /// True if the late start of this copy, that is, its first offsets, is recorded.
     #[doc(hidden)]
     pub fn has_late_start(
         &self,
@@ -105,14 +107,16 @@ impl ReadModel {
         start.is_some_and(|start| start.is_about(ids))
     }
 
-    /// True if the beginning of the mirror is recorded for this value of `mirror.topics.start`.
+    /// True if the mirror has recorded the source's end offsets at its first run with this value of
+    /// `mirror.topics.start`.
     #[doc(hidden)]
     pub fn has_beginning(&self, mirror: &Arc<str>, start: Start) -> bool {
         self.note(&NoteKind::Began.of_mirror(mirror)) == Some(Note::Began(start))
     }
 
-    /// The records that a late start may leave out. `None` if the mirror has not begun with this
-    /// value of `mirror.topics.start`.
+    /// The source's end offsets when the mirror first ran with this value of `mirror.topics.start`.
+    /// A late start may skip only the records below them. `None` if the mirror has not run with
+    /// this value.
     #[doc(hidden)]
     pub fn beginning(&self, mirror: &Arc<str>, start: Start) -> Option<Beginning> {
         let Some(began) = self.note(&NoteKind::Began.of_mirror(mirror)) else {
@@ -124,12 +128,14 @@ impl ReadModel {
         })
     }
 
-    /// Version 0.3.0 did not record when the mirror started. The start offsets of its topics serve
-    /// instead, so that a topic created during the upgrade counts as a later topic.
+    /// The fallback of `beginning` for a mirror that version 0.3.0 started, which did not record
+    /// those end offsets. The first offsets of its copies serve instead. So a topic that is created
+    /// during the upgrade counts as created after the mirror began.
     fn beginning_by_copies(&self, mirror: &Arc<str>) -> Option<Beginning> {
         let mut topics = BTreeMap::new();
         for (name, start) in self.late_starts(mirror) {
-            // The note of a deleted mirror with the same name is about another copy.
+            // A deleted mirror of the same name may have left this late start, for an earlier
+            // destination topic. So compare the topic IDs.
             let record = self.topic(mirror, &name);
             if record.is_some_and(|record| start.copy == record.destination_topic_id.into()) {
                 let old_ends = OldEnds {
@@ -142,8 +148,9 @@ impl ReadModel {
         (!topics.is_empty()).then_some(Beginning { topics })
     }
 
-    /// The mirrors that replicate from `destination`. Call this on the state topic of a source that
-    /// is mirrored with a prefix: their copies must not be mirrored back to `destination`.
+    /// The mirrors that replicate from `destination` into our source. Call this on the source's
+    /// state topic. Their copies must not be mirrored back to `destination`. Empty unless our
+    /// mirror has a topic prefix.
     #[doc(hidden)]
     pub fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
         if self.prefix.is_empty() {
@@ -202,16 +209,17 @@ impl ReadModel {
         records
     }
 
-    /// True if this topic of a source with a prefix has its original at `destination`. The name
-    /// decides, not the topic id: a mirror creates a copy before it can record the id.
+    /// True if an opposite mirror has copied this source topic from `destination`. The name
+    /// decides, not the topic ID, because a mirror can record the ID only after it has created the
+    /// copy.
     pub(crate) fn is_copy_from(&self, destination: &Cluster, topic: &Arc<str>) -> bool {
         self.opposite_mirrors(destination)
             .iter()
             .any(|mirror| self.topic(mirror, topic).is_some())
     }
 
-    /// The ACLs that a source with a prefix has copied from `destination`, with the names of their
-    /// copies.
+    /// The ACLs that the opposite mirrors have copied from `destination` to our source. Topic names
+    /// are returned with our topic prefix in front.
     #[doc(hidden)]
     pub fn acls_from(&self, destination: &Cluster) -> BTreeSet<AclRule> {
         let rules = self

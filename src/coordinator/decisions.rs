@@ -1,9 +1,13 @@
-//! The async methods with which a mirror's coordinator reads and changes the state topic.
+//! The async methods that read and change a mirror's records in the state topic, truemirror's
+//! internal topic. They work only in the process that *coordinates* the mirror, which is the only
+//! writer of those state records.
 //!
-//! Each one runs a *decision*: a function on the `Draft`, which is the current state plus the
-//! changes that are not yet appended. The call returns once those changes are written. The rules
-//! are in `Draft`; this file only forwards to them. A *note* is a state record of a newer type,
-//! which older versions ignore.
+//! Each method runs a function on the `Draft`, which is the current state plus the changes that are
+//! not yet appended, and returns once those changes are written. The rules are in `Draft`; this
+//! file only forwards to them.
+//!
+//! A *note* is a small state record with one fact about a mirror or a topic. To *stop* a topic is
+//! to end its mirroring and make it writable, as in a switch or failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -43,8 +47,8 @@ use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
 
-/// A topic whose configs must change for a bulk fill, which writes fillers for many offsets at
-/// once.
+/// A topic whose configs must change temporarily, because truemirror is about to skip many offsets
+/// by appending placeholder records in bulk (a *fill*).
 #[derive(Debug)]
 pub struct FillTopic {
     pub name: Arc<str>,
@@ -54,12 +58,12 @@ pub struct FillTopic {
 }
 
 /// Turns each function into an async method of [`Handle`]. The method takes the arguments after
-/// `draft`, and runs the body in the actor of the mirror's state partition. It fails unless this
-/// process coordinates the mirror.
+/// `draft`, and runs the body in the task that writes the mirror's partition of the state topic. It
+/// fails unless this process coordinates the mirror.
 ///
-/// An actor decides only while it has the lease, and responds after its appends. So any response,
-/// even to a read, proves that this process was the coordinator at that moment, and authorizes the
-/// caller to act.
+/// That task runs a body only while recent heartbeats show that the partition is still assigned to
+/// this process, and it responds after its appends. So any response, even to a read, proves that
+/// this process coordinated the mirror at that moment, and authorizes the caller to act.
 macro_rules! decisions {
     ($(
         $(#[$doc:meta])*
@@ -79,7 +83,7 @@ macro_rules! decisions {
 }
 
 decisions! {
-    /// The recorded ACLs of a mirror that this process coordinates.
+    /// Returns the ACLs that the mirror has recorded as its own.
     fn copied_acls_here(draft, mirror: Arc<str>) -> BTreeSet<AclRule> {
         draft.copied_acls(mirror)
     }
@@ -89,23 +93,23 @@ decisions! {
         draft.own_acls(mirror, rules, time_ms)
     }
 
-    /// Removes the records of a mirror's ACLs.
+    /// Removes the state records that mark these ACLs as the mirror's.
     fn forget_acls(draft, mirror: Arc<str>, rules: Vec<AclRule>) -> () {
         draft.forget_acls(mirror, rules)
     }
 
-    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record.
-    /// See `Draft::own_denials`.
+    /// Records that the ACLs which deny Write to these topics are truemirror's. Returns the topics
+    /// for which that was recorded. See `Draft::own_denials`.
     fn own_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         draft.own_denials(mirror, topics)
     }
 
-    /// Removes the records of ACLs that deny Write to topics.
+    /// Reverses `own_denials` for these topics.
     fn forget_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> () {
         draft.forget_denials(mirror, topics)
     }
 
-    /// Records a topic before the mirror works on it.
+    /// Writes the state record of a topic, before the mirror works on the topic.
     fn remember_topic(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> () {
         draft.remember_topic(mirror, &topic, value)
     }
@@ -115,7 +119,7 @@ decisions! {
         draft.begin_topic(mirror, &topic)
     }
 
-    /// Removes the record of a topic that does not belong to the mirror.
+    /// Removes the state record of a topic that does not belong to the mirror.
     fn forget_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
         draft.forget_topic(mirror, &topic)
     }
@@ -133,7 +137,8 @@ decisions! {
             .collect()
     }
 
-    /// Like `remember_within_turn`, and records the retention of the source topic with it.
+    /// Like `remember_within_turn`. If the state record is written, also notes the retention of the
+    /// source topic.
     #[doc(hidden)]
     fn remember_with_retention(
         draft, mirror: &Arc<str>, topic: Arc<str>, seen: TopicValue, retention: Retention
@@ -145,7 +150,7 @@ decisions! {
         is_written
     }
 
-    /// See `Draft::renew_source_retention`.
+    /// Updates the noted retention of these source topics. See `Draft::renew_source_retention`.
     #[doc(hidden)]
     fn renew_source_retention(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Retention)>) -> () {
         for (topic, retention) in topics {
@@ -153,7 +158,8 @@ decisions! {
         }
     }
 
-    /// The recorded configs of those topics that have config overrides.
+    /// Returns the config values to restore and the source's retention, for those of `topics` whose
+    /// configs the mirror overrides.
     #[doc(hidden)]
     fn recorded_configs(
         draft, mirror: &Arc<str>, topics: Vec<Arc<str>>
@@ -169,7 +175,8 @@ decisions! {
         recorded.collect()
     }
 
-    /// See `Draft::end_changed_mismatches`.
+    /// Stops reporting the configs that a stop could not restore, where an operator has changed
+    /// them since. See `Draft::end_changed_mismatches`.
     #[doc(hidden)]
     fn end_changed_mismatches(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Values)>) -> () {
         for (topic, effective) in topics {
@@ -177,21 +184,21 @@ decisions! {
         }
     }
 
-    /// The topics that are currently mirrored with config overrides. The response authorizes
-    /// changes to their configs.
+    /// Returns those of `topics` that are currently mirrored with config overrides. The response
+    /// authorizes changes to their configs.
     fn held_topics(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         topics.into_iter()
             .filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
             .collect()
     }
 
-    /// The record of a topic that this process coordinates. The response authorizes the caller to
-    /// act on it.
+    /// Returns the state record of a topic. The response authorizes the caller to act on it.
     fn topic_here(draft, mirror: Arc<str>, topic: Arc<str>) -> Option<TopicValue> {
         draft.topic(mirror, &topic).cloned()
     }
 
-    /// Records the name of a topic's rescue topic. See `Draft::name_rescue_topic`.
+    /// Records the name of a topic's *rescue topic*, to which the records that only the destination
+    /// has are saved before a repair removes them. See `Draft::name_rescue_topic`.
     fn name_rescue_topic(
         draft,
         mirror: Arc<str>,
@@ -201,13 +208,14 @@ decisions! {
         draft.name_rescue_topic(mirror, &topic, rescue_topic)
     }
 
-    /// The current notes of all early rescues.
+    /// Returns the progress of all *early rescues*, which save records to a rescue topic while
+    /// their repair still waits for approval.
     #[doc(hidden)]
     fn early_rescues(draft, mirror: &Arc<str>) -> EarlyRescues {
         draft.early_rescues(mirror)
     }
 
-    /// See `Draft::note_early_rescue`.
+    /// Records the progress of an early rescue. See `Draft::note_early_rescue`.
     #[doc(hidden)]
     fn note_early_rescue(
         draft, mirror: &Arc<str>, rescue_topic: Arc<str>, rescue: EarlyRescue
@@ -215,7 +223,8 @@ decisions! {
         draft.note_early_rescue(mirror, &rescue_topic, rescue)
     }
 
-    /// See `Draft::note_rescued_as_removed`.
+    /// Records that the records saved by an early rescue are gone from these topics, or are about
+    /// to be truncated. See `Draft::note_rescued_as_removed`.
     #[doc(hidden)]
     fn note_rescued_as_removed(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in topics {
@@ -223,7 +232,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::close_rescue`.
+    /// Records that the saved records have been truncated from the topic, so that the next repair
+    /// gets a new rescue topic. See `Draft::close_rescue`.
     #[doc(hidden)]
     fn close_rescue(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
         draft.close_rescue(mirror, &topic)
@@ -241,6 +251,7 @@ decisions! {
         draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
     }
 
+    /// Like `stop_topics`, for an operator's command. Also writes the note that tracks each stop.
     /// See `Draft::stop_noted_topics`.
     #[doc(hidden)]
     fn stop_noted_topics(
@@ -254,7 +265,8 @@ decisions! {
         draft.stop_noted_topics(mirror, &topics, options, command.as_ref(), &facts)
     }
 
-    /// See `Draft::abandon_source`.
+    /// Tells the running stops of these topics not to wait for the source any longer. See
+    /// `Draft::abandon_source`.
     #[doc(hidden)]
     fn abandon_source(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
@@ -262,7 +274,7 @@ decisions! {
         }
     }
 
-    /// See `Draft::record_stop_result`.
+    /// Records the result of each topic's stop. See `Draft::record_stop_result`.
     #[doc(hidden)]
     fn record_stop_results(
         draft,
@@ -274,7 +286,7 @@ decisions! {
         }
     }
 
-    /// See `Draft::stop_topics`.
+    /// Records these topics as stopped, each independently. See `Draft::stop_topics`.
     #[doc(hidden)]
     fn stop_topics(
         draft,
@@ -286,26 +298,29 @@ decisions! {
         draft.stop_topics(mirror, &topics, options, command.as_ref())
     }
 
-    /// See `Draft::note_held`.
+    /// Records that the mirror's config overrides are applied to the topic. See `Draft::note_held`.
     #[doc(hidden)]
     fn note_held(draft, mirror: &Arc<str>, topic: Arc<str>) -> () {
         draft.note_held(mirror, &topic);
     }
 
-    /// See `Draft::forget_commands`.
+    /// Removes the recorded switch and failover commands of topics that no longer exist. See
+    /// `Draft::forget_commands`.
     #[doc(hidden)]
     fn forget_commands(draft, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) -> () {
         draft.forget_commands(mirror, topics);
     }
 
-    /// Records an unknown topic as stopped. See `Draft::leave_topic`.
+    /// Records a topic that the mirror does not know yet as stopped, if all of its other topics
+    /// are. See `Draft::leave_topic`.
     #[doc(hidden)]
     fn leave_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> bool {
         draft.leave_topic(mirror, &topic)
     }
 
-    /// Lets the stops that were waiting for new partitions proceed. A topic's flag says that the
-    /// mirror has created or accepted its copy. See `Draft::end_additions`.
+    /// Lets stops proceed that were waiting for the destination to get topics or partitions which
+    /// the source had just added. The flag of each topic is true if the mirror has created or
+    /// accepted the destination topic. See `Draft::end_additions`.
     #[doc(hidden)]
     fn end_additions(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, bool)>) -> () {
         for (topic, exists) in &topics {
@@ -313,7 +328,7 @@ decisions! {
         }
     }
 
-    /// Changes the records of many topics with one append.
+    /// Changes the leader epochs in the state records of many topics, with one append.
     #[doc(hidden)]
     fn change_epochs(draft, mirror: &Arc<str>, changes: Vec<(Arc<str>, EpochChange)>) -> () {
         for (topic, change) in changes {
@@ -321,7 +336,8 @@ decisions! {
         }
     }
 
-    /// Returns the topics whose configs may change now, each with the values to restore.
+    /// Records the current configs of topics before a fill changes them. Returns the topics whose
+    /// configs may change now, each with the values to restore.
     #[doc(hidden)]
     fn record_fill_configs(
         draft,
@@ -336,7 +352,7 @@ decisions! {
         recorded.collect()
     }
 
-    /// Records that these topics have their usual configs again.
+    /// Records that these topics have their usual configs again after a fill.
     #[doc(hidden)]
     fn forget_fill_configs(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in topics {
@@ -344,8 +360,9 @@ decisions! {
         }
     }
 
-    /// Records watches, each with its topic and the state epoch that it is based on. See
-    /// `Draft::record_watch`.
+    /// Records what is known about producers that still write to the source after a stop. Each
+    /// entry has the topic, and the version (`state_epoch`) of the state record that it was
+    /// computed from. See `Draft::record_watch`.
     #[doc(hidden)]
     fn record_watches(
         draft,
@@ -357,7 +374,7 @@ decisions! {
             .collect()
     }
 
-    /// See `Draft::acknowledge`.
+    /// Dismisses the warnings about these topics. See `Draft::acknowledge`.
     #[doc(hidden)]
     fn acknowledge(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
@@ -389,7 +406,10 @@ decisions! {
         }
     }
 
-    /// See `Draft::note_return`. Each topic has its turn and its log ends.
+    /// Called when a cluster is back after a failover. Grants a *permit* for each topic: the
+    /// approval to remove records that only this cluster has, up to the given log end offsets. The
+    /// `i32` numbers the current period of mirroring, which gets at most one such permit. See
+    /// `Draft::note_return`.
     #[doc(hidden)]
     fn note_returns(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32, LogOffsets)>) -> () {
         for (topic, turn, log_ends) in topics {
@@ -397,6 +417,7 @@ decisions! {
         }
     }
 
+    /// Lets a repair remove records from these topics, although the safety checks would prevent it.
     /// See `Draft::allow_repair`.
     #[doc(hidden)]
     fn allow_repairs(draft, mirror: &Arc<str>, topics: BTreeSet<Arc<str>>) -> () {
@@ -405,7 +426,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::narrow_permit`.
+    /// Lowers a topic's permit to the end offsets that a truncation has left. See
+    /// `Draft::narrow_permit`.
     #[doc(hidden)]
     fn narrow_permit(
         draft, mirror: &Arc<str>, topic: Arc<str>, new_ends: OffsetsByPartition
@@ -413,7 +435,7 @@ decisions! {
         draft.narrow_permit(mirror, &topic, &new_ends);
     }
 
-    /// See `Draft::end_permit`.
+    /// Removes these permits, unless they have been replaced meanwhile. See `Draft::end_permit`.
     #[doc(hidden)]
     fn end_permits(draft, mirror: &Arc<str>, permits: BTreeMap<Arc<str>, RepairPermit>) -> () {
         for (topic, permit) in &permits {
@@ -421,7 +443,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::note_active_from`.
+    /// Records the log start offsets that these topics had when they became writable. See
+    /// `Draft::note_active_from`.
     #[doc(hidden)]
     fn note_active_from(draft, mirror: &Arc<str>, starts: BTreeMap<Arc<str>, LogOffsets>) -> () {
         for (topic, log_starts) in starts {
@@ -429,7 +452,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::note_expired`.
+    /// Records, by partition, offsets that this cluster deleted before they were mirrored or saved
+    /// to a rescue topic. See `Draft::note_expired`.
     #[doc(hidden)]
     fn note_expired(
         draft, mirror: &Arc<str>, topic: Arc<str>, lost: BTreeMap<i32, Range<i64>>
@@ -437,7 +461,7 @@ decisions! {
         draft.note_expired(mirror, &topic, lost);
     }
 
-    /// The current note of a topic.
+    /// Returns a topic's current note of this kind.
     #[doc(hidden)]
     fn note_here(draft, mirror: &Arc<str>, kind: NoteKind, topic: Arc<str>) -> Option<Note> {
         draft.note(&kind.of(mirror, &topic)).cloned()
@@ -449,25 +473,28 @@ decisions! {
         draft.note_selection(mirror, selection);
     }
 
-    /// See `Note::TakenBack`.
+    /// Records that an operator has restarted mirroring while applications were using the
+    /// destination. See `Note::TakenBack`.
     #[doc(hidden)]
     fn note_taken_back(draft, mirror: &Arc<str>) -> () {
         draft.note_taken_back(mirror);
     }
 
-    /// Replaces the noted differences of a mirror.
+    /// Replaces the stored list of persistent differences between the mirror's two clusters.
     #[doc(hidden)]
     fn note_differences(draft, mirror: &Arc<str>, differences: NotedDifferences) -> () {
         draft.note_differences(mirror, differences);
     }
 
-    /// See `Draft::note_finished`.
+    /// Records that `truemirror finish` has permanently ended the mirroring of topics. See
+    /// `Draft::note_finished`.
     #[doc(hidden)]
     fn note_finished(draft, mirror: &Arc<str>, finished: Finished) -> bool {
         draft.note_finished(mirror, &finished)
     }
 
-    /// See `Draft::wind_down`.
+    /// Takes the next cleanup step for topics after `truemirror finish`: stops each topic, or has
+    /// its state records removed. See `Draft::wind_down`.
     #[doc(hidden)]
     fn wind_down(draft, mirror: &Arc<str>, topics: BTreeSet<Arc<str>>) -> () {
         for topic in &topics {
@@ -475,13 +502,15 @@ decisions! {
         }
     }
 
-    /// See `Draft::resume_finished`. Returns the resumed topics.
+    /// Undoes `truemirror finish` for these topics, and returns those for which that succeeded. See
+    /// `Draft::resume_finished`.
     #[doc(hidden)]
     fn resume_finished(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> Vec<Arc<str>> {
         topics.into_iter().filter(|topic| draft.resume_finished(mirror, topic)).collect()
     }
 
-    /// See `Draft::follow_resumption`.
+    /// Undoes `truemirror finish` for topics for which the other site has undone it. See
+    /// `Draft::follow_resumption`.
     #[doc(hidden)]
     fn follow_resumptions(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
@@ -489,7 +518,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::take_left_fence`.
+    /// Makes the mirror responsible again for the ACLs that deny writes to these topics, which
+    /// `truemirror finish` had left in place. See `Draft::take_left_fence`.
     #[doc(hidden)]
     fn take_left_fences(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
@@ -497,7 +527,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::change_unmirrored`.
+    /// Updates the notes about topics that are no longer mirrored, such as deleted ones. See
+    /// `Draft::change_unmirrored`.
     #[doc(hidden)]
     fn change_unmirrored(draft, mirror: &Arc<str>, changes: Vec<UnmirroredChange>) -> () {
         for change in changes {
@@ -505,7 +536,8 @@ decisions! {
         }
     }
 
-    /// See `Draft::note_kept_copy`.
+    /// Records what is known about a destination topic whose source topic was deleted. See
+    /// `Draft::note_kept_copy`.
     #[doc(hidden)]
     fn note_kept_copy(
         draft, mirror: &Arc<str>, topic: Arc<str>, note: Unmirrored, kept: KeptCopy
@@ -513,14 +545,16 @@ decisions! {
         draft.note_kept_copy(mirror, &topic, &note, kept)
     }
 
-    /// See `Draft::note_beginning`.
+    /// Records the source's end offsets at the mirror's first run with this value of
+    /// `mirror.topics.start`. See `Draft::note_beginning`.
     #[doc(hidden)]
     fn note_beginning(draft, mirror: &Arc<str>, start: Start, beginning: Beginning) -> () {
         draft.note_beginning(mirror, start, beginning);
     }
 
-    /// Records the start of the copy with these `ids`, unless it has one. Replaces the note of an
-    /// earlier copy. True if the note is new.
+    /// Records the first offsets of a destination topic that skips the source's older records,
+    /// unless they are already recorded for these topic `ids`. Replaces a note about earlier topics
+    /// of the same name. True if the note was written.
     #[doc(hidden)]
     fn note_late_start(
         draft,
@@ -550,9 +584,9 @@ decisions! {
         }
     }
 
-    /// Marks topics as ended, so that the coordinators remove their state records. Skips a topic
-    /// whose state epoch differs from the given one, because the caller's decision was based on a
-    /// stale record.
+    /// Marks topics as ended, so that all of their state records are removed. Skips a topic whose
+    /// state record has a version (`state_epoch`) other than the given one, because the caller's
+    /// decision was based on stale data.
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
         for (topic, state_epoch) in &topics {
@@ -563,12 +597,14 @@ decisions! {
         }
     }
 
-    /// The current record of the mirror's switch. The response authorizes the caller to act on it.
+    /// Returns the state record of the mirror's planned switch. The response authorizes the caller
+    /// to act on it.
     #[doc(hidden)]
     fn switch_here(draft, mirror: &Arc<str>) -> Option<SwitchValue> {
         draft.switch(mirror).cloned()
     }
 
+    /// Begins a planned switch of the selected topics, or finds the running switch that has them.
     /// See `Draft::begin_switch`.
     #[doc(hidden)]
     fn begin_switch(
@@ -581,14 +617,15 @@ decisions! {
         draft.begin_switch(mirror, options, is_selected, dry_run)
     }
 
-    /// See `Draft::advance_switch`.
+    /// Updates the state record of a switch, if it is still at the step `from`. See
+    /// `Draft::advance_switch`.
     #[doc(hidden)]
     fn advance_switch(draft, mirror: &Arc<str>, from: SwitchStep, value: SwitchValue) -> bool {
         draft.advance_switch(mirror, from, value)
     }
 
-    /// A consistent view of the records of a mirror that this process coordinates, and of its
-    /// topics. The response authorizes the caller to act on them.
+    /// Returns a consistent view of the state records of the mirror and of its topics. The response
+    /// authorizes the caller to act on them.
     #[doc(hidden)]
     fn records_here(
         draft,
@@ -597,7 +634,8 @@ decisions! {
         (draft.mirror(mirror).cloned(), draft.all_topics(mirror))
     }
 
-    /// Changes the records of write fences. See `Draft::change_fences`.
+    /// Updates what is recorded about *write fences*, the ACLs that stop producers from writing to
+    /// the standby. See `Draft::change_fences`.
     #[doc(hidden)]
     fn record_fences(
         draft,
@@ -607,13 +645,15 @@ decisions! {
         draft.change_fences(mirror, changes)
     }
 
-    /// See `Draft::read_fences`.
+    /// Returns the recorded *read fences*: for each topic, the principals that are denied Read on
+    /// the standby. See `Draft::read_fences`.
     #[doc(hidden)]
     fn read_fences_here(draft, mirror: &Arc<str>) -> ReadFences {
         draft.read_fences(mirror)
     }
 
-    /// See `Draft::set_read_fence`. Returns the recorded fences among these.
+    /// Records read fences before their ACLs are created, and returns those that were recorded. See
+    /// `Draft::set_read_fence`.
     #[doc(hidden)]
     fn set_read_fences(
         draft,
@@ -637,13 +677,15 @@ decisions! {
         }
     }
 
-    /// See `Draft::remember_within_turn`.
+    /// Like `remember_topic`, but rejects config overrides that arrive too late, when the reverse
+    /// mirror may already replicate the topic. See `Draft::remember_within_turn`.
     #[doc(hidden)]
     fn remember_within_turn(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> bool {
         draft.remember_within_turn(mirror, &topic, value)
     }
 
-    /// See `Draft::start_within_turn`.
+    /// Starts topics that the mirror has not yet given up to the reverse mirror. The result is
+    /// false for a topic that needs `take_turns` instead. See `Draft::start_within_turn`.
     #[doc(hidden)]
     fn start_within_turn(
         draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, seen_offset: Option<i64>, dry_run: bool
@@ -653,13 +695,14 @@ decisions! {
             .collect()
     }
 
-    /// All of the mirror's records about groups. The response authorizes the caller to act on them.
+    /// Returns all of the mirror's state records about consumer groups. The response authorizes the
+    /// caller to act on them.
     #[doc(hidden)]
     fn group_records(draft, mirror: &Arc<str>) -> GroupRecords {
         draft.group_records(mirror)
     }
 
-    /// See `Draft::write_groups`.
+    /// Writes or removes state records about consumer groups. See `Draft::write_groups`.
     #[doc(hidden)]
     fn write_groups(
         draft,
@@ -670,13 +713,15 @@ decisions! {
         draft.write_groups(mirror, &inherited, changes)
     }
 
-    /// See `Draft::inherit_offsets`.
+    /// Records that mirroring of a topic starts at `ends`, and that all consumer offsets now on the
+    /// destination date from before that. See `Draft::inherit_offsets`.
     #[doc(hidden)]
     fn inherit_offsets(draft, mirror: &Arc<str>, topic: Arc<str>, ends: OffsetsByPartition) -> () {
         draft.inherit_offsets(mirror, &topic, &ends);
     }
 
-    /// See `Draft::keep_group_offsets`.
+    /// Records where each consumer group should resume, before its offsets are deleted along with
+    /// the destination topic. See `Draft::keep_group_offsets`.
     #[doc(hidden)]
     fn keep_group_offsets(
         draft,

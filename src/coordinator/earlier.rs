@@ -1,8 +1,10 @@
 //! Works out from the state topics of both clusters which records two logs already have in common
 //! from earlier mirroring, for example before a failback. It does not read the logs themselves.
 //!
-//! A *turn* is a period in which one mirror replicated the topic in one direction. Each turn leaves
-//! a [history](truemirror_domain::failback::history) for each partition, and the newest one counts.
+//! A *turn* is a period in which one mirror replicated the topic in one direction, and that mirror
+//! is its *author*. For each partition, a turn leaves a
+//! [history](truemirror_domain::failback::history): a state record that says up to which offset
+//! both logs were equal. The newest one counts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -34,7 +36,8 @@ pub struct Earlier<'a> {
 #[derive(Debug, Default)]
 struct RecordedTurns {
     by_partition: BTreeMap<i32, Vec<AuthoredTurn>>,
-    /// The fallback for a partition without a recorded turn, if the topic-level records show one.
+    /// The fallback for a partition without a history, if the state record of its topic shows that
+    /// there was a turn.
     of_topic: Option<AuthoredTurn>,
 }
 
@@ -48,7 +51,8 @@ fn ids_of(history: &History) -> BySide<TopicId> {
 }
 
 impl Earlier<'_> {
-    /// The common records of each partition, according to the newest turn between these topic IDs.
+    /// Returns, for each partition, which records both logs have in common, according to the newest
+    /// turn between these topic IDs.
     pub fn shared(
         &self,
         topic: &Arc<str>,
@@ -66,9 +70,10 @@ impl Earlier<'_> {
             .collect()
     }
 
-    /// By partition: the offset below which the source never had records while it was active,
-    /// because mirroring skipped them or it lost them as a standby. `i64::MAX` if that is unknown,
-    /// or if the source's retention is shorter than intended.
+    /// Returns, for each partition, the lowest offset that the source can have had while clients
+    /// used it. It lacks older records because mirroring into it skipped them, or because it lost
+    /// them while it was the standby. `i64::MAX` if that offset is unknown, or if the source's
+    /// retention is shorter than intended.
     #[doc(hidden)]
     pub fn source_began_at(
         &self,
@@ -103,8 +108,9 @@ impl Earlier<'_> {
             .collect()
     }
 
-    /// True if an operator has chosen the active cluster of a pair's topic, or still has to. The
-    /// source may then have been a standby without any record of it, as after a lost state topic.
+    /// True if the topic has mirrors in both directions, and an operator has chosen its active
+    /// cluster or still has to. The source may then have been the standby earlier without any state
+    /// record that says so, for example after the state topic was lost.
     #[doc(hidden)]
     pub fn is_direction_chosen(&self, topic: &Arc<str>) -> bool {
         let mirror = self.here.mirror(self.mirror);
@@ -115,7 +121,8 @@ impl Earlier<'_> {
     }
 
     /// Brings the `known` common records of a partition up to date with the state topic of the
-    /// destination. Keeps a known turn of the other direction, which only the source has recorded.
+    /// destination. If `known` comes from a turn in the other direction, that turn still counts,
+    /// because only the source's state topic has it.
     pub fn renewed(
         &self,
         partition: &TopicPartition,
@@ -159,9 +166,10 @@ impl Earlier<'_> {
             let copy_start = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, ids_of(history))
             });
-            // A copy that skipped all old records and never received one shares no record with the
-            // original. No leader epoch of the original can contradict it, so the highest epoch
-            // serves as a wildcard.
+            // This reverse mirror skipped all old records and never copied a new one, so the two
+            // logs have no record in common. The recorded leader epoch serves to detect that the
+            // original has lost copied records. There are none to lose, so use the highest epoch,
+            // which always passes that check.
             if copy_start > 0 && history.copied_end <= copy_start {
                 history.source_epoch = LeaderEpoch(i32::MAX);
             }
@@ -185,7 +193,8 @@ impl Earlier<'_> {
         }
 
         let mut mirrors = self.here.mirrors();
-        // The record of a new mirror can come after those of its partitions.
+        // Always include our own mirror: if it is new, the state records of its partitions may have
+        // been read before its own.
         mirrors.entry(Arc::clone(self.mirror)).or_default();
 
         let author_of = |mirror: Option<&Arc<str>>| {
@@ -234,7 +243,8 @@ impl RecordedTurns {
             }
         };
 
-        // The author of a turn that has left no history of a partition, only a record of the topic.
+        // The author of a turn that is known only from the state record of the topic, and not from
+        // the history of a partition.
         let mut topic_author = None;
         for mirror in mirrors {
             let author = author_of(Some(&mirror));
@@ -243,8 +253,9 @@ impl RecordedTurns {
             let has_copied = record
                 .as_ref()
                 .is_some_and(|record| record.source_topic_id == ids.source);
-            // A stopped copy of a third topic counts too: that topic can itself be a copy of
-            // `ids.source`, so both logs can have common records.
+            // A mirror that copied from a different source topic and was then stopped counts too.
+            // That topic can itself be a copy of `ids.source`, so both logs can have common
+            // records.
             let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
             if (has_copied || is_stopped) && author != Author::Itself {
                 topic_author = Some(author);
@@ -259,9 +270,9 @@ impl RecordedTurns {
                 }
                 let Some(history) = history else { continue };
 
-                // This mirror has stopped a copy of an earlier source topic. Its records there have
-                // the mirror's producer ids, but are no copies of the present source. So they count
-                // as the work of another mirror.
+                // Our mirror has copied an earlier source topic into the destination topic, and was
+                // then stopped. Those records carry our producer IDs, but are not copies of the
+                // present source topic. So they count as the work of another mirror.
                 let copied = ids_of(&history);
                 let is_of_earlier_source =
                     copied.source != ids.source && copied.destination == ids.destination;
@@ -322,7 +333,7 @@ mod tests {
             }
         }
 
-        /// Records a stopped round of partition 0 of the topic `t`.
+        /// Records that a turn with the number `round` has ended for partition 0 of the topic `t`.
         fn stop(&mut self, mirror: &str, ids: (TopicId, TopicId), round: i32, copied_end: i64) {
             let mirror = mirror.into();
             let topic = "t".into();
@@ -356,8 +367,8 @@ mod tests {
         }
     }
 
-    /// For the mirror `forth` and two partitions: the end of the equal records, and the author of
-    /// the newest round.
+    /// Returns, for the mirror `forth` and two partitions, the end of the common records and the
+    /// author of the newest turn.
     fn found(at_a: &States, at_b: &States, source: TopicId) -> Vec<(i64, Option<Author>)> {
         let earlier = Earlier {
             mirror: &"forth".into(),
@@ -371,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_copy_of_an_earlier_source_topic_shares_no_record() {
+    fn a_copy_of_an_earlier_source_topic_has_no_records_in_common_with_the_new_one() {
         let at_a = States::new();
         let mut at_b = States::new();
         at_b.stop("forth", (A, B), 1, 100);
@@ -380,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn the_history_survives_deleted_mirrors_and_is_tied_to_both_topic_ids() {
+    fn the_end_of_the_common_records_is_kept_per_topic_id_pair_even_after_mirror_deletion() {
         use Author::{Another, Itself, Reverse};
         let mut at_a = States::new();
         let mut at_b = States::new();
@@ -401,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_offset_of_a_source_is_unknown_if_an_operator_chooses_the_direction() {
+    fn the_first_offset_of_a_source_is_unknown_if_an_operator_chooses_the_active_cluster() {
         let mirror = "m".into();
         let topic = "t".into();
         let ids = BySide {

@@ -1,7 +1,8 @@
 //! Cleans up the state topic after a mirror is deleted or a topic is no longer mirrored.
 //!
-//! Other code first *marks* the mirror or the topic. After a short delay, each process removes the
-//! matching records from the state partitions that it coordinates.
+//! Other code first writes a *mark* to the state topic: it sets `deleting` in the mirror's state
+//! record, or writes an `Ended` record for the topic. After a short delay, each process removes the
+//! matching state records from those partitions of the state topic that it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,11 +16,11 @@ use truemirror_domain::state_topic::route;
 use super::Coordinators;
 use super::actor::Decision;
 
-/// The delay between the mark and the removal. All processes must see the mark, or they would write
-/// the states again.
+/// The delay between the mark and the removal. All processes must see the mark first, or they would
+/// write the removed state records again.
 pub(super) const FORGET_PAUSE: Duration = Duration::from_secs(2);
 
-/// A mirror that is being deleted, or a topic that has ended.
+/// A mirror or a topic that is marked for removal.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Marked {
     Mirror(Arc<str>),
@@ -73,9 +74,10 @@ impl Coordinators {
         !first_seen.is_empty()
     }
 
-    /// Queues the removal at our `own` state partitions. The state partition with the mark comes
-    /// last, so the mark stays until all other records are gone, and a successor continues after a
-    /// crash. Only records of the state topic are removed, never a topic or its data.
+    /// Queues the removal in our `own` partitions of the state topic. The partition that has the
+    /// mark comes last. So the mark stays until all other state records are gone, and after a crash
+    /// another process continues the removal. Only records of the state topic are removed, never a
+    /// topic or its data.
     fn forget(&self, marked: &Marked, own: &BTreeSet<i32>) {
         let (Marked::Mirror(mirror) | Marked::Topic(NoteKey { mirror, .. })) = marked;
         let mark_partition = route::of_mirror(mirror, self.parts.topic.partitions);
@@ -103,7 +105,8 @@ impl Coordinators {
 }
 
 impl super::Handle {
-    /// False during an upgrade from a version that would not remove the records of an ended topic.
+    /// True if all processes in the group understand the `Ended` mark. False during an upgrade from
+    /// a version that would not remove the state records of a marked topic.
     #[doc(hidden)]
     pub fn all_know_notes(&self) -> bool {
         self.membership

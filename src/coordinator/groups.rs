@@ -16,14 +16,15 @@ use super::model::ReadModel;
 /// The stopped topics of a mirror that are waiting for the final sync of their consumer offsets.
 #[derive(Debug)]
 pub struct PendingFinalSyncs {
-    /// By topic: the partitions that are not recorded as STOPPED.
+    /// For each waiting topic, the partitions that are not yet recorded as STOPPED.
     unstopped: BTreeMap<Arc<str>, BTreeSet<i32>>,
-    /// The topics that first wait for elections which raise their leader epochs.
+    /// The topics whose final sync has to wait for the leader elections that `stop --raise-epochs`
+    /// triggers.
     raising: BTreeSet<Arc<str>>,
 }
 
 impl PendingFinalSyncs {
-    /// The reason of a partition that [waits](Self::delays).
+    /// The status text for a partition that is [still shown as STOPPING](Self::delays).
     pub fn reason(&self, topic: &str) -> &'static str {
         if self.raising.contains(topic) {
             "waiting for the elections that raise the leader epochs"
@@ -42,6 +43,7 @@ impl PendingFinalSyncs {
 }
 
 impl ReadModel {
+    /// Returns the topics of a mirror whose final offset sync is still pending.
     #[doc(hidden)]
     pub fn last_rounds(&self, mirror: &Arc<str>) -> PendingFinalSyncs {
         let topics = self.topics(mirror);
@@ -50,7 +52,8 @@ impl ReadModel {
             .filter(|(_, topic)| topic.leader_epochs.raise == Raise::Due);
         let raising = raising.map(|(name, _)| Arc::clone(name)).collect();
 
-        // If a stop is still adding partitions, its final offset sync is yet to come.
+        // A topic may first have to get partitions that the source has just added (`stop_adds`).
+        // Its final offset sync is then yet to come.
         let waiting = topics.into_iter().filter(|(_, topic)| {
             let waits = !topic.last_round_made || topic.leader_epochs.are_awaited();
             topic.stop_adds.is_some() || (topic.is_to_be_given_back() && waits)
@@ -74,7 +77,8 @@ impl ReadModel {
         }
     }
 
-    /// See `Shard::has_synced_offsets`.
+    /// True if the mirror has synced the offsets of any group for this topic. See
+    /// `Shard::has_synced_offsets`.
     #[doc(hidden)]
     pub fn has_synced_offsets(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let has_synced_offsets =

@@ -1,6 +1,10 @@
-//! `Handle` is how the rest of the program accesses the state topic. Reads come from an in-memory
-//! copy, the read model. Changes are sent to the coordinator of the state partition, which is
-//! either an actor in this process or another truemirror process. That actor makes the decisions.
+//! `Handle` is how the rest of the program accesses the state topic, in which truemirror stores the
+//! state of its mirrors. Reads come from an in-memory copy, the *read model*.
+//!
+//! Each partition of that topic (a *state partition*) has a single writer, its *coordinator*: an
+//! actor task in this process or in another truemirror process. Changes are sent to that actor,
+//! which validates and appends them. The processes share the partitions as members of a Kafka
+//! group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -44,16 +48,17 @@ pub enum Unavailable {
     /// The queue of the state partition is full.
     #[error("too many requests are waiting for this state")]
     Busy,
-    /// The writer and the coordinator are in different generations of the group, so the partition
-    /// may have another owner.
+    /// The caller and the coordinator are in different generations of the group, so the mirrored
+    /// partition may have been reassigned to another process.
     #[error("the writer and the coordinator are in different group generations")]
     OtherGeneration,
 }
 
-/// The response to a write: the new state epoch, or an error.
+/// The response to a write: the new version of the state record (its state epoch), or an error.
 pub type WriteResponse = Result<Result<i32, Refusal>, Unavailable>;
 
-/// The response to a read: the state, and the offset of the last stop, if they exist.
+/// The response to a read: the state of a mirrored partition, and the offset at which its mirroring
+/// last ended, if they exist.
 pub type ReadResponse =
     Result<(Option<PartitionValue>, Option<LastMirrorEpochsValue>), Unavailable>;
 
@@ -61,20 +66,24 @@ pub type ReadResponse =
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
     pub(super) decisions: mpsc::Sender<Decision>,
-    /// The number of [gaps](truemirror_kafka::membership::Membership::gaps) in the membership when
-    /// the actor started. After a further gap, another process may have coordinated the partition.
+    /// [How often](truemirror_kafka::membership::Membership::gaps) this process may have missed a
+    /// generation of the group, as counted when the actor started. If the count has risen since,
+    /// another process may have coordinated the partition in between.
     pub(super) gaps: u64,
 }
 
 /// Reads and changes states of mirrors. Cheap to clone. After [`Unavailable`], the caller retries.
 #[derive(Clone)]
 pub struct Handle {
+    /// The actors of the state partitions that this process coordinates.
     pub(super) shards: watch::Receiver<Arc<BTreeMap<i32, ShardHandle>>>,
+    /// Those of `shards` that have finished loading.
     pub(super) loaded: watch::Receiver<BTreeSet<i32>>,
     pub(super) model: ReadModel,
     pub(super) membership: watch::Receiver<Arc<Membership>>,
     pub(super) peers: Arc<Peers>,
     pub(super) pairings: Pairings,
+    /// A random ID of this run of the process.
     pub(super) incarnation: Arc<str>,
     pub(super) metrics: Metrics,
     /// `None` in tests without a cluster.
@@ -173,12 +182,13 @@ impl Handle {
             mpsc::error::TrySendError::Full(_) => Unavailable::Busy,
             mpsc::error::TrySendError::Closed(_) => Unavailable::NoCoordinator,
         })?;
-        // The actor drops a decision while it loads or has no lease, and after a failed append.
+        // The actor drops a request while it loads, while it has lost contact with the group, and
+        // after a failed append.
         receiver.await.map_err(|_| Unavailable::Loading)
     }
 
-    /// Runs `act` in the actor that has the record of the mirror, and returns when its records are
-    /// in the log.
+    /// Runs `act` in the actor whose state partition has the mirror's own state record. Returns
+    /// when the resulting changes are in the log.
     pub(super) async fn decide<T: Send + 'static>(
         &self,
         mirror: &Arc<str>,
@@ -204,19 +214,20 @@ impl Handle {
         self.loaded.clone()
     }
 
-    /// True if this process coordinates the mirror as a whole.
+    /// True if this process coordinates the state partition that has the mirror's own state record.
     pub fn coordinates(&self, mirror: &str) -> bool {
         self.has_mirror_record(mirror, &self.loaded.borrow())
     }
 
-    /// True if the record of the mirror is in one of these state partitions.
+    /// True if the mirror's own state record is in one of these state partitions.
     fn has_mirror_record(&self, mirror: &str, shard_indexes: &BTreeSet<i32>) -> bool {
         let count = self.model.partitions();
         count > 0 && shard_indexes.contains(&route::of_mirror(mirror, count))
     }
 
-    /// Runs `here` if this process coordinates the mirror, else `elsewhere`, which waits for the
-    /// coordinator. Cancels `elsewhere` if this process becomes the coordinator.
+    /// Runs `here` if this process coordinates the mirror. Otherwise runs `elsewhere`, which waits
+    /// for the coordinating process to do the work. If this process becomes the coordinator
+    /// meanwhile, cancels `elsewhere` and runs `here`.
     pub async fn here_or_elsewhere<T>(
         &self,
         mirror: &str,
@@ -254,8 +265,9 @@ impl Handle {
         }))
     }
 
-    /// Changes the desired state of topics, each independently. The result says for each topic
-    /// whether its desired state is new. See [`Draft::change_topic`].
+    /// Changes the desired state (mirroring, paused or stopped) of topics, each independently. The
+    /// result says for each topic whether its desired state has changed. See
+    /// [`Draft::change_topic`].
     pub async fn change_topics(
         &self,
         mirror: Arc<str>,
@@ -269,9 +281,9 @@ impl Handle {
     }
 
     /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read
-    /// model. The model lags behind the log, so the selection may be incomplete. If the log has a
-    /// stopped topic for which `is_missed` returns true, this changes nothing and fails with
-    /// `Loading`.
+    /// model. The model lags behind the log, so the selection may be incomplete. `is_missed` says
+    /// whether the caller would have selected a topic that is not in `topics`. If the log has such
+    /// a topic in the stopped state, this changes nothing and fails with `Loading`.
     #[doc(hidden)]
     pub async fn change_all_topics(
         &self,
@@ -387,7 +399,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_coordinator_stops_waiting_for_another_process() {
+    async fn a_process_stops_waiting_for_another_once_it_coordinates_the_mirror_itself() {
         let loaded = watch::Sender::default();
         let handle = Handle {
             loaded: loaded.subscribe(),

@@ -24,7 +24,7 @@ struct Inner {
     shard: Shard,
     log: Vec<StateRecord>,
     readers: Vec<ReadModel>,
-    /// The group as the coordinator knows it.
+    /// The membership of the processes' Kafka group, as the writer of the state topic sees it.
     membership: watch::Sender<Arc<Membership>>,
     tasks: TaskTracker,
 }
@@ -33,6 +33,7 @@ struct Inner {
 #[derive(Clone, Copy, Debug)]
 pub struct RequestScript {
     pub delay: Duration,
+    /// False if the request is lost before it is executed.
     pub is_carried_out: bool,
     /// Whether the caller receives the response to a request that was executed.
     pub is_answered: bool,
@@ -43,7 +44,8 @@ pub struct RequestScript {
 pub struct InMemory(Arc<Mutex<Inner>>);
 
 impl InMemory {
-    /// The handle of one more process. `next_fate` is called once for each of its requests.
+    /// Returns the handle of one more simulated process. `next_fate` is called once for each of its
+    /// requests, and decides what happens to it.
     pub fn handle(
         &self,
         metrics: Metrics,
@@ -81,7 +83,7 @@ impl InMemory {
         handle
     }
 
-    /// The group begins its next generation.
+    /// Simulates a rebalance: the group begins its next generation.
     pub fn rebalance(&self) {
         let inner = self.0.lock().unwrap();
         inner

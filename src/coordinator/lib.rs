@@ -1,9 +1,10 @@
 //! Stores the state of all mirrors in an internal Kafka topic, the *state topic*.
 //!
-//! As with `__consumer_offsets`, each partition of that topic has one coordinator, which is an
-//! actor in one of the truemirror processes. Every process also tails the whole topic into an
-//! in-memory *read model*. The data path, the listener and the sync jobs use this crate through
-//! [`Handle`].
+//! As with `__consumer_offsets`, each partition of that topic (a *state partition*) has one
+//! coordinator, which is an actor in one of the truemirror processes. The processes share these
+//! partitions as members of a Kafka group. Every process also tails the whole topic into an
+//! in-memory *read model*. The data path, the handlers of operator requests and the sync jobs use
+//! this crate through [`Handle`].
 //!
 //! ```text
 //! owner of a partition ──Handle──► actor of its state partition ──append──► state topic
@@ -24,10 +25,11 @@
 //! - The read model keeps the states of the lost log. It drops them, per state partition, when a
 //!   coordinator has taken over the new log.
 //! - The coordinator of a state partition reads the new log and appends the missing states from its
-//!   read model. It keeps their state epochs, so that epochs never fall. Its coordinator record
-//!   comes last. A log without this record may be incomplete, and the next coordinator completes
-//!   it. A log with this record is the truth again. Compare-and-append decides between two
-//!   coordinators.
+//!   read model. It keeps their version numbers (state epochs), so that these never fall. Last, it
+//!   appends the record that names it as the coordinator. A log without this record may be
+//!   incomplete, and the next coordinator completes it. A log with this record is the truth again.
+//!   If two coordinators compete, one fails, because an append succeeds only at the expected
+//!   offset.
 //! - No state is lost if the coordinator of each state partition had read all of it. A process that
 //!   starts while the topic is gone has nothing in memory, so the state partitions that it takes
 //!   over first start empty. Topics and partitions then resume from their logs, operators must
@@ -166,14 +168,15 @@ pub struct CoordinatorParts {
     pub topic: StateTopic,
     /// Assigns state partitions to this process.
     pub group: GroupHandle,
-    /// One token per mirror. The state topic is created after all are cancelled, because a mirror
-    /// from a cluster to itself must not create it.
+    /// One token per mirror, cancelled once its source is known to differ from the destination. The
+    /// state topic is created only after that, because a mirror from a cluster to itself must not
+    /// create it.
     pub created_after: Vec<CancellationToken>,
     /// The member id of this process.
     pub sidecar: Arc<str>,
     /// A random id of this run of the process.
     pub incarnation: Arc<str>,
-    /// The listener, `host:port`.
+    /// The `host:port` at which other processes call this one.
     pub address: Arc<str>,
     /// Time limit of one request.
     pub request_timeout: Duration,
@@ -198,8 +201,10 @@ impl fmt::Debug for CoordinatorParts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CoordinationEnd {
     Stopped,
+    /// The state topic was deleted.
     TopicLost,
-    /// The topic is loaded again under its first id, so that a later replacement is noticed.
+    /// A cluster upgrade has given the state topic its first topic ID. It is loaded again under
+    /// that ID, so that a later deletion and recreation is noticed.
     TopicGotId,
 }
 
@@ -343,7 +348,7 @@ impl Coordinators {
             CoordinationEnd::Stopped => {
                 self.shards.send_replace(Arc::default());
             }
-            // Keep the handles: our state partitions count as loading.
+            // Keep the channels in `shards`, so that our state partitions count as loading.
             CoordinationEnd::TopicLost | CoordinationEnd::TopicGotId => {
                 self.loaded.send_replace(BTreeSet::new());
             }
@@ -354,7 +359,8 @@ impl Coordinators {
             while following.join_next().await.is_some() {}
         };
         if ended == CoordinationEnd::Stopped {
-            // After this time the next coordinator finds the outcome of the append in the log.
+            // Give pending appends some time. If one is cut off, the next coordinator finds its
+            // outcome in the log.
             timeout(STOP_GRACE, tasks_ended).await.ok();
         } else {
             tasks_ended.await;
@@ -362,7 +368,8 @@ impl Coordinators {
         ended
     }
 
-    /// Releases revoked state partitions at once while there is no state topic.
+    /// Runs while there is no state topic. No actors exist then, so revoked state partitions are
+    /// handed back to the group at once.
     async fn release_until_topic_exists(&self) -> Infallible {
         let mut membership = self.parts.group.membership();
         loop {
@@ -395,7 +402,8 @@ impl Coordinators {
         }
     }
 
-    /// Releases revoked state partitions that have no running actor.
+    /// Tells the group that other processes may now take the revoked state partitions whose actors
+    /// have ended.
     fn release_revoked(&self, current: &Membership, running: &BTreeMap<i32, CancellationToken>) {
         let released = current.revoking.iter().filter(|revoked| {
             &*revoked.topic == STATE_TOPIC && !running.contains_key(&revoked.partition)
@@ -404,8 +412,8 @@ impl Coordinators {
     }
 
     /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all
-    /// actors after a gap in the membership, because another process may have coordinated their
-    /// partitions.
+    /// actors if this process may have missed a generation of the group (`gaps` has risen), because
+    /// another process may have coordinated their partitions in between.
     fn reconcile_actors(
         &self,
         id: TopicId,
@@ -475,8 +483,9 @@ impl Coordinators {
             model: self.model.clone(),
             decisions,
             wall_clock_ms: parts.wall_clock_ms,
-            // The lease is read first: after a gap, the membership shows the gap before the lease
-            // returns.
+            // The lease (the time for which the last heartbeat vouches for our assignment) must be
+            // read first. After a missed generation, `gaps` rises before the lease is renewed. So a
+            // renewed lease is never seen together with the old count.
             may_decide: Box::new(move || {
                 group.lease().may_decide() && group.membership().borrow().gaps == gaps
             }),
@@ -576,7 +585,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_state_partition_whose_actor_panics_is_not_loaded() {
+    async fn a_state_partition_is_marked_as_not_loaded_when_its_actor_panics() {
         let loaded = watch::Sender::new([0, 1].into());
         let stop = CancellationToken::new();
         let ended = run_catching_panic(0, async { panic!("as a test wants it") }, &loaded, &stop);
@@ -588,7 +597,7 @@ mod tests {
     use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
 
     #[tokio::test]
-    async fn a_membership_gap_restarts_the_actor_of_a_partition_that_is_still_assigned() {
+    async fn a_missed_group_generation_restarts_the_actor_of_a_still_assigned_state_partition() {
         let options = ClusterOptions::new(Side::Destination, vec!["127.0.0.1:1".into()]);
         let cluster = Cluster::new(options).unwrap();
         let identity = Identity {

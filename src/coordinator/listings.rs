@@ -1,6 +1,6 @@
-//! Reads the facts about the two clusters of a mirror pair that are not in their state topics:
-//! which topics exist, whether they ever had records, and their configs. The failback planner uses
-//! them to choose the direction of each topic.
+//! Reads the facts about two clusters that mirror in both directions, as far as they are not in
+//! truemirror's state topics: which topics exist, whether they ever had records, and their configs.
+//! The failback planner uses them to choose the direction of each topic.
 //!
 //! A mirror *holds* its destination topics by overriding some of their configs. A topic counts as
 //! *released* if an operator has removed those overrides to make it writable.
@@ -62,10 +62,10 @@ impl Listing {
     }
 }
 
-/// The listings of both clusters at one point in time. By default, nothing is known.
+/// The topics of both clusters at one point in time. By default, nothing is known.
 #[derive(Clone, Debug, Default)]
 pub struct Listings {
-    /// `None` if the cluster was not listed.
+    /// `None` if the cluster's metadata is not available.
     pub(super) source: Option<Listing>,
     pub(super) destination: Option<Listing>,
     /// The topic names on either cluster that the mirror selects.
@@ -90,8 +90,9 @@ impl Listings {
         }
     }
 
-    /// The same listings for the other mirror. Only the processes of that mirror look for released
-    /// copies.
+    /// The same listings with source and destination swapped, for the reverse mirror. `released` is
+    /// empty, because only the processes of that mirror check the configs of its destination
+    /// topics.
     pub fn reversed(&self) -> Self {
         Self {
             source: self.destination.clone(),
@@ -113,7 +114,7 @@ pub(super) async fn read_held_configs(
     let mut states = BTreeMap::new();
     let mut names = Vec::new();
     for (name, record) in &records {
-        // A deleted or recreated topic is reported separately.
+        // A deleted or recreated topic does not count as released. Other code reports it.
         if is_gone(record.destination_topic_id, metadata.id_of(name)) {
             states.insert(Arc::clone(name), HeldConfigs::Untouched);
         } else {

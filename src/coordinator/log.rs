@@ -1,6 +1,7 @@
-//! Loads one partition of the state topic into memory (a `Shard`) and appends records to it, on
-//! behalf of that partition's coordinator. An append succeeds only at the expected offset, so a
-//! coordinator notices when another process has written to the partition.
+//! Loads one partition of truemirror's state topic into memory (a `Shard`) and appends records to
+//! it, on behalf of that partition's *coordinator*, the one process that may write it. An append
+//! succeeds only at the expected offset, so a coordinator notices when another process has written
+//! to the partition.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -37,10 +38,12 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// `mirror.coordinator.write.timeout.ms`).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The name from which the producer ids of state partitions are derived, in place of a mirror's.
+/// Producer IDs are derived from a mirror's name and a partition. The state topic belongs to no
+/// mirror, so this name is used instead.
 const PRODUCER_NAME: &str = "\u{0}state";
 
-/// The same for the control records that reveal a broker's time.
+/// Like `PRODUCER_NAME`, for the producer that writes a control record to find out the time on a
+/// broker's clock.
 const CLOCK_PRODUCER_NAME: &str = "\u{0}clock";
 
 /// All state partitions of a process have the same clock, so one warning is enough.
@@ -140,8 +143,9 @@ impl StateLog {
         self.position = 0;
         loop {
             match self.appender.settle().await {
-                // The appender wants the log compared with its source. A state log has no source:
-                // whatever it contains is the truth, so reading it is the whole comparison.
+                // `LogAppender` also serves mirrored partitions, so it asks for a comparison with
+                // the source before it appends. A state partition has no source: whatever it
+                // contains is the truth, so reading it is enough.
                 Standing::Compare { log_end_offset } => {
                     match self.read(&mut shard, log_end_offset).await {
                         Ok(()) => self.appender.compared(Comparison::Equal),
@@ -172,7 +176,7 @@ impl StateLog {
         let mut log = Log::new(&self.cluster, &self.partition, self.topic_id);
         log.options.lane = Lane::State;
         log.options.fetch_bytes = LOAD_BYTES;
-        // Aborted records can only come from other programs, and are no states.
+        // Skip aborted records: they can only come from other programs, and are not state records.
         let mut reader = log.read(self.position..end, IsolationLevel::ReadCommitted);
         let unreadable = |source| LogError::Read {
             partition: self.partition.clone(),
@@ -270,7 +274,8 @@ impl StateLog {
         Ok(())
     }
 
-    /// The time of this partition's leader; `None` if it does not reveal it. Must follow an append.
+    /// Reads the clock of this partition's leader; `None` if the broker does not reveal its time.
+    /// Call this only after an append.
     pub(super) async fn broker_time_ms(&mut self) -> Result<Option<i64>, LogError> {
         let producer = producer_id(CLOCK_PRODUCER_NAME, &self.partition, 0);
         match self.appender.read_broker_clock(producer).await {

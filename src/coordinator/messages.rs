@@ -71,7 +71,9 @@ fn diverged_topic_id(divergence: Option<Divergence>) -> TopicId {
         .unwrap_or_default()
 }
 
-/// The name of the process in a write request. An owner appends its generation of the group.
+/// The name of the sending process in a write request. `incarnation` identifies this run of the
+/// process. A process that writes about partitions assigned to it adds the group generation of that
+/// assignment, so that stale writes can be rejected.
 pub(super) fn writer(incarnation: &Arc<str>, generation: Option<i32>) -> Arc<str> {
     match generation {
         Some(generation) => format!("{incarnation}@{generation}").into(),
@@ -79,7 +81,8 @@ pub(super) fn writer(incarnation: &Arc<str>, generation: Option<i32>) -> Arc<str
     }
 }
 
-/// The generation in the name of a writer. Commands and older processes name none.
+/// The group generation in a name that `writer` has built. `None` for operator commands and for
+/// processes of older versions, which send none.
 pub fn generation_of(writer: &str) -> Option<i32> {
     writer.rsplit_once('@')?.1.parse().ok()
 }
@@ -133,7 +136,7 @@ pub(super) fn write_request(
     }
 }
 
-/// The response to each write, by partition.
+/// Splits a response into the result of each partition's write.
 pub(super) fn write_results(
     response: WriteMirrorStatesResponse,
 ) -> BTreeMap<TopicPartition, WriteResponse> {
@@ -170,7 +173,7 @@ pub(super) fn read_request(mirror: &Arc<str>, keys: &[MirrorPartition]) -> ReadM
     }
 }
 
-/// The response to each read, by partition.
+/// Splits a response into the result of each partition's read.
 pub(super) fn read_results(
     response: ReadMirrorStatesResponse,
 ) -> BTreeMap<TopicPartition, ReadResponse> {
@@ -213,7 +216,7 @@ fn read_state(response: ReadMirrorStatesPartitionResult) -> ReadResponse {
     Ok((has_state.then_some(value), last))
 }
 
-/// The response to one read.
+/// Encodes the result of reading one partition's state.
 pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartitionResult {
     match response {
         Ok((state, last)) => {
@@ -253,7 +256,7 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
     }
 }
 
-/// The response to one write.
+/// Encodes the result of writing one partition's state.
 pub fn write_result(index: i32, response: WriteResponse) -> WriteMirrorStatesPartitionResult {
     let (state_epoch, (error_code, error_message)) = match response {
         Ok(Ok(state_epoch)) => (state_epoch, (ErrorCode::NONE, None)),
@@ -268,8 +271,9 @@ pub fn write_result(index: i32, response: WriteResponse) -> WriteMirrorStatesPar
     }
 }
 
-/// The write in a request; `None` if the number of the state is unknown. A negative number stands
-/// for an absent value, except for -1 in `retry_attempt` and `gap_from`, where it has a meaning.
+/// Decodes one partition of a write request; `None` if the number of the state is unknown. A
+/// negative number stands for an absent value, except for -1 in `retry_attempt` and `gap_from`,
+/// where it has a meaning.
 pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite> {
     let state = PartitionState::from_number(partition.state).ok()?;
 

@@ -1,7 +1,8 @@
 //! Looks up the progress of a migration in the state topic.
 //!
 //! A migration moves topics to the other cluster in stages. A topic is *switched* once its clients
-//! have moved, and *finished* once an operator has ended its mirroring permanently.
+//! have moved, and *finished* once an operator has ended its mirroring permanently. A *pair* is two
+//! mirrors in opposite directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,8 +23,9 @@ use super::model::ReadModel;
 use super::pair_records::PairRecords;
 
 impl ReadModel {
-    /// Which cluster is active for each topic of a mirror that has no pair. A copy with a `prefix`
-    /// is a separate topic from its original, so stopping it moves no application.
+    /// Returns which cluster clients use for each topic of a mirror that has no pair. Empty if the
+    /// mirror has a topic `prefix`: its destination topics are separate from their originals, so
+    /// making them writable moves no application.
     #[doc(hidden)]
     pub fn active_topics(&self, mirror: &Arc<str>, prefix: &TopicPrefix) -> ActiveTopics {
         if !prefix.is_empty() {
@@ -43,7 +45,7 @@ impl ReadModel {
             by_side[side].insert(topic);
         }
 
-        // The applications of a deselected topic stay on the source.
+        // If the configuration no longer selects a topic, its applications stay on the source.
         let deselected = self
             .unmirrored_for(mirror, UnmirroredCause::Deselected)
             .into_iter();
@@ -60,7 +62,7 @@ impl ReadModel {
             .any(|key| self.note(key).is_some())
     }
 
-    /// The finished topics of which the mirror still has records.
+    /// The finished topics whose state records have not been removed yet.
     #[doc(hidden)]
     pub fn winding_down(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let finished = self.finished(mirror);
@@ -68,7 +70,8 @@ impl ReadModel {
             return BTreeSet::new();
         }
 
-        // A topic that differs from its source has states of partitions, but no record.
+        // If a destination topic differs from its source, its partitions have state records, but
+        // the topic itself has none. So look for both kinds.
         let has_states = |topic: &&Arc<str>| {
             self.partition(&MirrorPartition::new(mirror, topic, 0))
                 .is_some()
@@ -85,7 +88,8 @@ impl ReadModel {
         self.note(&NoteKind::Switched.of(mirror, topic)).is_some()
     }
 
-    /// The offset at which a switch has moved a partition between the topics with these `ids`.
+    /// The offset at which a switch moved the clients of this partition from the source to the
+    /// destination. `None` if there was no switch between the topics with these `ids`.
     #[doc(hidden)]
     pub fn switched_at(
         &self,
@@ -99,8 +103,8 @@ impl ReadModel {
         (is_stop_of_topics && self.is_switched(mirror, &name.topic)).then_some(turn.copied_end)
     }
 
-    /// True if a switch has committed exactly this offset, so the group has not used the partition
-    /// on this cluster since.
+    /// True if the group's committed offset is exactly the one that a switch has copied, so the
+    /// group has not consumed the partition on this cluster since.
     #[doc(hidden)]
     pub fn is_offset_of_switch(
         &self,
@@ -123,17 +127,18 @@ impl ReadModel {
     }
 }
 
-/// The other mirror of a pair while it has switched only some of its topics. Groups may still work
-/// on the destination of this mirror then.
+/// The opposite mirror of a pair, while it has switched only some of its topics. Consumer groups
+/// may then still be running on its source, which is our destination.
 pub struct MigratingPair<'p> {
     states: &'p ReadModel,
     mirror: &'p Arc<str>,
+    /// The topics that the opposite mirror still replicates, because they are not switched yet.
     staying: BTreeSet<Arc<str>>,
 }
 
 impl<'p> PairRecords<'p> {
     /// The topics that the other site has finished, with source and destination as this mirror sees
-    /// them. Omits those that this site has resumed since.
+    /// them. Omits those for which this site has undone the finish since.
     pub fn finished_by_pair(self) -> Finished {
         let Names { mirror, pair, .. } = self.names;
         let mut finished = self
@@ -146,13 +151,14 @@ impl<'p> PairRecords<'p> {
         finished
     }
 
-    /// The topics of the other site's mirror that have a note of this kind.
+    /// The topics for which the opposite mirror has a state record of this kind.
     pub fn noted_by_pair(self, kind: NoteKind) -> BTreeSet<Arc<str>> {
         self.there
             .map(|states| states.noted_topics(kind, &self.names.pair))
             .unwrap_or_default()
     }
 
+    /// Returns the opposite mirror, if it still replicates some topics.
     pub fn migrating_pair(self) -> Option<MigratingPair<'p>> {
         let mirror = &self.names.pair;
         let states = self.there?;
@@ -166,14 +172,15 @@ impl<'p> PairRecords<'p> {
 }
 
 impl MigratingPair<'_> {
-    /// True if this offset on the source is only the copy that a switch has made. The group's real
-    /// position is then still on the destination.
+    /// True if this committed offset on our source was only copied there by a switch. The group's
+    /// real position is then still on our destination.
     pub fn has_copied(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         self.states
             .is_offset_of_switch(self.mirror, group, name, offset)
     }
 
-    /// True for a topic that applications use on the destination.
+    /// True for a topic that is not switched yet, so that applications still use it on our
+    /// destination.
     pub fn stays(&self, topic: &str) -> bool {
         self.staying.contains(topic)
     }

@@ -11,8 +11,8 @@ use truemirror_domain::types::TopicPartition;
 use super::model::ReadModel;
 
 impl ReadModel {
-    /// True if the offset sync may replace this committed offset: it is truemirror's own, or it is
-    /// left from before the mirror took the topic.
+    /// True if the offset sync may replace this committed offset: truemirror has committed it, or
+    /// it dates from before the mirror started on the topic.
     #[doc(hidden)]
     pub fn is_own_offset(
         &self,
@@ -40,7 +40,8 @@ impl ReadModel {
         is_own == Some(true)
     }
 
-    /// By topic: the groups whose offsets must still be rewound or restored after a repair.
+    /// Returns, for each topic, the groups whose offsets must still be rewound or restored after
+    /// truemirror has truncated or recreated the topic.
     #[doc(hidden)]
     pub fn pending_offsets(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<Arc<str>>> {
         let mut pending = BTreeMap::<_, Vec<_>>::new();

@@ -17,6 +17,7 @@ use super::model::ReadModel;
 #[derive(Clone, Copy, Debug)]
 pub struct PairRecords<'p> {
     pub names: &'p Names,
+    /// Whether the source's state topic is readable, and what it says about the opposite mirror.
     pub link: Link,
     /// The state topic of the destination.
     pub(super) here: &'p ReadModel,
@@ -84,7 +85,8 @@ impl<'p> PairRecords<'p> {
         format!("run truemirror start --mirror {mirror} --topics {topics}")
     }
 
-    /// The state topic with the records of one of the two mirrors, if they count.
+    /// The state topic that has the records of `mirror`, which is one of the two. `None` if that is
+    /// the source's state topic, and it is unreadable or belongs to another pair.
     fn states_of(self, mirror: &Arc<str>) -> Option<&'p ReadModel> {
         if *mirror == self.names.mirror {
             Some(self.here)
@@ -93,8 +95,8 @@ impl<'p> PairRecords<'p> {
         }
     }
 
-    /// The topics that one of the two mirrors has last recorded as selected. Older versions record
-    /// none.
+    /// The topic filter that one of the two mirrors has last stored in its state topic. Older
+    /// versions store none.
     pub fn recorded_filter(self, mirror: &Arc<str>) -> Option<TopicFilter> {
         let states = self.states_of(mirror)?;
         let Note::Selection(selection) = states.note(&NoteKind::Selection.of_mirror(mirror))?
@@ -112,7 +114,7 @@ impl<'p> PairRecords<'p> {
         Some(filter)
     }
 
-    /// The recorded topics of the opposite mirror.
+    /// The state records of the opposite mirror's topics.
     pub fn their_topics(self) -> BTreeMap<Arc<str>, TopicValue> {
         self.there
             .map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))

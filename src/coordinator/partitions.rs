@@ -1,6 +1,7 @@
 //! Reads and writes the states of mirrored partitions. Each state lives in one partition of the
-//! state topic, which this process or another truemirror process coordinates. This file groups the
-//! reads and writes into one request per coordinator, where they are validated and applied.
+//! state topic, whose only writer, its *coordinator*, is this process or another truemirror
+//! process. This file groups the reads and writes into one request per coordinator, where they are
+//! validated and applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,8 +62,8 @@ impl Handle {
         in_order(total, join_all(requests).await.into_iter().flatten())
     }
 
-    /// Writes states of partitions that this process coordinates, each independently, and returns
-    /// their state epochs.
+    /// Writes partition states whose coordinator is this process, each independently. Returns their
+    /// new version numbers (state epochs).
     pub async fn write_here(
         &self,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
@@ -70,9 +71,10 @@ impl Handle {
         self.write_here_as(None, writes).await
     }
 
-    /// Like [`Handle::write_here`], for an owner that had the partitions in this `generation` of
-    /// the group. Rejects the writes in any other generation. A partition changes its owner only in
-    /// a later generation, so a former owner can never write after its successor.
+    /// Like [`Handle::write_here`], for a process that mirrors these partitions and was assigned
+    /// them in this `generation` of truemirror's Kafka group. Rejects the writes in any other
+    /// generation. A partition moves to another process only in a later generation, so the previous
+    /// process can never write after its successor.
     #[doc(hidden)]
     pub async fn write_here_as(
         &self,
@@ -89,7 +91,8 @@ impl Handle {
         results.await.into_iter().map(Result::flatten).collect()
     }
 
-    /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
+    /// Reads partition states whose coordinator is this process, each with the offset at which
+    /// mirroring of the partition last ended.
     pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
         let requested = keys.into_iter().map(|key| (key, ())).collect();
         self.decide_each(requested, |draft, key, ()| {
@@ -107,7 +110,8 @@ impl Handle {
         self.write_as(None, mirror, writes).await
     }
 
-    /// Like [`Handle::write`], for an owner: see [`Handle::write_here_as`].
+    /// Like [`Handle::write`], but valid only in this `generation` of the group: see
+    /// [`Handle::write_here_as`].
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn write_as(
@@ -142,8 +146,8 @@ impl Handle {
             .await
     }
 
-    /// Passes the items of this process to `here`, and sends one request to each other coordinator.
-    /// The results keep the order.
+    /// Passes the items that this process coordinates to `here`, and sends one request to each
+    /// other coordinator. The results keep the order.
     async fn dispatch<A: Send, T: Clone + Send, R: Request, F>(
         &self,
         items: Vec<A>,
@@ -258,8 +262,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_that_arrives_in_a_later_group_generation_is_rejected() {
-        // The writer's generation, whether the group moves on while the write waits, and whether it
-        // is written.
+        // Columns: the writer's generation, whether the group rebalances while the write waits, and
+        // whether the write succeeds.
         for (generation, moves_on, is_written) in [
             (Some(0), false, true),
             (Some(0), true, false),

@@ -1,7 +1,7 @@
 //! Tells whether a mirror selects a topic. Besides the `mirror.topics` patterns, this depends on
-//! whether the topic is internal, whether its migration is finished, and whether it is itself a
-//! copy from the destination. This file gathers those facts, and `domain::topics::selection` has
-//! the rules.
+//! whether the topic is internal, whether `truemirror finish` has permanently ended its mirroring,
+//! and whether it is itself a copy from the destination. This file gathers those facts, and
+//! `domain::topics::selection` has the rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
 use super::model::ReadModel;
 use crate::Upstream;
 
-/// Says which topics one mirror selects. All names have the prefix of the mirror. Cheap to clone.
+/// Says which topics one mirror selects. Topic names are those on the destination, which begin with
+/// `mirror.topics.prefix` if that is set. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct TopicSelector {
     mirror: Arc<str>,
@@ -33,8 +34,8 @@ struct Origins {
 }
 
 impl TopicSelector {
-    /// A selector that knows only the configuration. With a prefix, the origin of each topic is
-    /// unknown to it.
+    /// A selector that knows only the configuration. If the mirror has a topic prefix, such a
+    /// selector cannot tell whether a source topic is itself a copy from the destination.
     pub fn new(mirror: &str, filter: &TopicFilter) -> Self {
         Self {
             mirror: mirror.into(),
@@ -44,7 +45,7 @@ impl TopicSelector {
         }
     }
 
-    /// Lets the selector recognise the copies that the source has from `destination`.
+    /// Lets the selector recognise source topics that another mirror has copied from `destination`.
     #[must_use]
     pub fn with_origins(self, source_states: &Upstream, destination: &Cluster) -> Self {
         let origins = Origins {
@@ -57,7 +58,7 @@ impl TopicSelector {
         }
     }
 
-    /// Lets the selector leave out the topics that are finished.
+    /// Lets the selector leave out the topics that `truemirror finish` has ended.
     #[must_use]
     pub fn with_states(self, states: &ReadModel) -> Self {
         Self {
@@ -71,8 +72,9 @@ impl TopicSelector {
         &self.filter
     }
 
-    /// Call this after a listing of `source`. A mirror records a copy before it creates it, so the
-    /// state topic then has each listed copy.
+    /// Reads the source's state topic to its end. Call this after fetching the metadata of
+    /// `source`. A mirror writes a topic's state record before it creates the topic, so every copy
+    /// in that metadata is then recognised.
     pub async fn catch_up(&self, source: &Cluster) {
         if let Some(origins) = &self.origins
             && !self.filter.prefix.is_empty()
@@ -81,7 +83,8 @@ impl TopicSelector {
         }
     }
 
-    /// The selection of a topic, with the facts of a listing of all topics of the `source`.
+    /// Says whether the topic is selected, or why not. `source` is the metadata of all source
+    /// topics.
     pub fn selection(&self, name: &str, source: &Metadata) -> TopicSelection {
         let is_internal = source
             .topics
@@ -100,7 +103,7 @@ impl TopicSelector {
         })
     }
 
-    /// The selection of a name from a command or a record, for a caller without a listing.
+    /// Like `selection`, for a caller that has only a name and no metadata of the source.
     pub fn selection_of_name(&self, name: &str) -> TopicSelection {
         self.selection(name, &Metadata::default())
     }
@@ -109,7 +112,8 @@ impl TopicSelector {
         self.selection_of_name(name).is_selected()
     }
 
-    /// The topics that are selected again, although the `states` still have them as deselected.
+    /// The topics that are selected again, although the state topic (`states`) still records that
+    /// they were removed from the configuration.
     pub fn reselected(&self, states: &ReadModel) -> BTreeSet<Arc<str>> {
         let mut topics =
             states.unmirrored_for(&Arc::from(&*self.mirror), UnmirroredCause::Deselected);
@@ -117,7 +121,7 @@ impl TopicSelector {
         topics
     }
 
-    /// The selected topics of a listing of all topics of the `source`.
+    /// Returns the selected topics in `source`, the metadata of all source topics.
     pub fn selected<'s>(&self, source: &'s Metadata) -> Vec<(&'s Arc<str>, &'s TopicMetadata)> {
         let topics = source.topics.iter();
         topics
@@ -134,7 +138,8 @@ impl TopicSelector {
             return TopicOrigin::Unknown;
         };
         let Some(states) = origins.source_states.model() else {
-            // No mirror has copied into a cluster without a state topic.
+            // The source's state topic has not been read. If the source has none, no mirror has
+            // ever copied into that cluster, so the topic cannot be a copy.
             let has_state_topic = source.topics.contains_key(prefix.state_topic());
             return if has_state_topic {
                 TopicOrigin::Unknown

@@ -21,8 +21,9 @@ use truemirror_kafka::membership::{GroupHandle, Wanted};
 
 use super::{ReadModel, StateTopic};
 
-/// Bounds on the wait for further changes, since new topics and leader elections come in bursts.
-/// Within these bounds, the wait is ten times as long as it took to list the work.
+/// Bounds on the pause between a change and the next update of the list, since new topics and
+/// leader elections come in bursts. Within these bounds, the pause is ten times as long as the last
+/// update took.
 const SHORTEST_BURST: Duration = Duration::from_millis(10);
 const LONGEST_BURST: Duration = Duration::from_millis(300);
 
@@ -37,20 +38,21 @@ pub struct MirrorWork {
     pub destination: Cluster,
 }
 
-/// Gathers the work.
+/// The task that keeps the list of work up to date.
 #[derive(Debug)]
 pub struct Sharing {
     /// All mirrors. Wakes when mirrors are added or removed.
     pub mirrors: watch::Receiver<Arc<[MirrorWork]>>,
-    /// The destination as the coordinators see it.
+    /// The connections to the destination that are used for the state topic.
     pub cluster: Cluster,
     /// The state topic.
     pub topic: StateTopic,
-    /// Knows whether the state topic exists.
+    /// The in-memory copy of the state topic. It tells whether that topic exists yet.
     pub model: ReadModel,
-    /// Receives the mirrors of this process, for members with other mirrors.
+    /// This process's membership in the group. It is told which mirrors this process has, because
+    /// other members may be configured with different ones.
     pub group: GroupHandle,
-    /// Receives the work.
+    /// Publishes the list of work.
     pub wanted: watch::Sender<Wanted>,
 }
 
@@ -64,9 +66,10 @@ impl Sharing {
         }
     }
 
-    /// Ends when the sender of `mirrors` is gone.
+    /// Updates the list after every change. Ends when the sender of `mirrors` is gone.
     async fn follow(&mut self) {
-        // During an election the last leader counts, so that the work does not move.
+        // While a partition has no leader, its last known leader counts, so that an election does
+        // not move the work to another process.
         let mut last_leaders: BTreeMap<TopicPartition, BrokerId> = BTreeMap::new();
         loop {
             let mirrors = Arc::clone(&self.mirrors.borrow_and_update());
@@ -110,7 +113,9 @@ impl Sharing {
             }
             let burst = (begun.elapsed() * 10).clamp(SHORTEST_BURST, LONGEST_BURST);
 
-            // The records of other mirrors say which mirror has a topic.
+            // Changes of the state topic matter only until it is known to exist, or if it lists
+            // mirrors that this process does not run. Several mirrors may then select the same
+            // topic, and their state records say which of them has it.
             let is_ours = |name: &Arc<str>| mirrors.iter().any(|mirror| mirror.name == *name);
             let follows_states =
                 self.model.partitions() == 0 || !self.model.mirrors().keys().all(is_ours);
@@ -125,7 +130,8 @@ impl Sharing {
             tokio::select! {
                 (is_open, _, _) = news => {
                     if !is_open {
-                        // A mirror has ended. Wait for new mirrors or the stop.
+                        // A mirror has ended. Wait until `follow` restarts with new mirrors, or
+                        // until shutdown.
                         pending::<()>().await;
                     }
                 }
@@ -136,6 +142,7 @@ impl Sharing {
         }
     }
 
+    /// Describes the mirrors of this process and their topics, for the leader of the group.
     fn offer(&self, mirrors: &[MirrorWork], leaders: &BTreeMap<TopicPartition, BrokerId>) -> Offer {
         let topics = |mirror: &MirrorWork| {
             let set = Arc::clone(&mirror.topics.borrow());
@@ -170,7 +177,8 @@ impl Sharing {
         }
     }
 
-    /// If this process has withdrawn from a mirror, the other members report that mirror's topics.
+    /// True if this process leaves the mirror to other members because of connectivity problems.
+    /// They then report that mirror's topics, so this process need not know them.
     fn has_withdrawn_from(&self, mirror: &Arc<str>) -> bool {
         let duty = Duty::Mirror(Arc::clone(mirror));
         self.group.paths().borrow().withdrawn.contains(&duty)

@@ -1,6 +1,6 @@
 //! Looks up the progress of *stops* in the state topic. A stop ends the mirroring of a topic and
-//! makes it writable, in a switch or failover. Each stopped topic has a note that eventually gets
-//! the result, and each of its partitions becomes STOPPED.
+//! makes it writable, in a switch or failover. Each stopped topic has a state record (`StopNote`)
+//! that eventually gets the result, and each of its partitions becomes STOPPED.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,23 +12,25 @@ use truemirror_domain::state_topic::values::MirrorPartition;
 
 use super::model::ReadModel;
 
-/// The facts that decide how long a stop waits for its source. Both are false without a note.
+/// The facts that decide how long a stop waits to copy the last records from the source. Both are
+/// false if the topic has no `StopNote`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SourceWait {
     /// The source has responded during the stop.
     pub has_answered: bool,
-    /// An operator has ended the wait.
+    /// An operator has told the stop not to wait for the source any longer.
     pub is_abandoned: bool,
 }
 
 impl ReadModel {
-    /// The values of [`Note::EpochsNotRaised`], by topic.
+    /// Returns, for each topic, why its last stop could not raise the leader epochs of all
+    /// partitions ([`Note::EpochsNotRaised`]).
     #[doc(hidden)]
     pub fn epochs_not_raised(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Arc<str>> {
         self.note_values(NoteKind::EpochsNotRaised, mirror, Note::epochs_not_raised)
     }
 
-    /// The notes about stops, by topic.
+    /// Returns the `StopNote` of each stopped topic.
     #[doc(hidden)]
     pub fn stop_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
         self.pick_stops(mirror, Note::stop)
@@ -58,8 +60,8 @@ impl ReadModel {
     ) -> BTreeMap<Arc<str>, StopNote> {
         let mut stops = self.note_values(NoteKind::Stop, mirror, pick);
 
-        // An older version restarts mirroring of a topic without removing the note of its last
-        // stop.
+        // An older version restarts mirroring of a topic without removing its `StopNote`. So ignore
+        // the notes of topics that are mirrored again.
         stops.retain(|topic, _| {
             let record = self.topic(mirror, topic);
             record.is_none_or(|record| record.desired == DesiredState::Stopped)

@@ -19,8 +19,9 @@ impl ReadModel {
 }
 
 impl Handle {
-    /// Why a stop is not safe yet: a member of the group has a version that can still append after
-    /// a stop without a control record.
+    /// Returns why it is not yet safe to end mirroring and make topics writable, or `None` if it
+    /// is. A process of version 0.1.0 can still append afterwards, unless a control record has
+    /// fenced its producer.
     #[doc(hidden)]
     pub fn old_version_blocker(&self) -> Option<String> {
         let membership = self.membership.borrow();
@@ -34,8 +35,10 @@ impl Handle {
         ))
     }
 
-    /// Stops the topics of a switch: see `Draft::stop_switch`. Stops nothing and returns false
-    /// after `until`, because a process that was frozen must compare the logs again.
+    /// Records that mirroring of the switch's topics ends, so that they become writable: see
+    /// `Draft::stop_switch`. After the deadline `until`, it changes nothing and returns false. The
+    /// caller's comparison of both logs is then too old, for example because the process was
+    /// frozen, and must be repeated.
     #[doc(hidden)]
     pub async fn stop_switch(
         &self,

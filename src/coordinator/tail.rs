@@ -38,12 +38,13 @@ const INFLATED_BYTES: usize = 64 * 1024 * 1024;
 const LONG_POLL: Duration = Duration::from_secs(1);
 /// Pause while no leader is known.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Pauses after failed fetches. A broker shows a new topic a moment before it has its logs.
+/// Pauses after failed fetches. They start short, because a new topic appears in the metadata just
+/// before the broker has its logs.
 const RETRIES: Backoff = Backoff {
     first: Duration::from_millis(25),
     cap: PAUSE,
 };
-/// The pause after a panic, since its cause is probably still there.
+/// The pause before a restart after a panic, whose cause is probably still there.
 pub(super) const PANIC_PAUSE: Duration = Duration::from_secs(5);
 
 /// A finished fetch. It gives the reader back for the next fetch from its broker.
@@ -57,8 +58,9 @@ struct FetchDone {
 #[derive(Default)]
 struct Reader {
     fetcher: Fetcher,
-    /// False before the first response without an error. Until then a fetch does not wait for
-    /// records, because an empty log counts as read only with this response.
+    /// Whether fetches are long polls. False until the first response without an error: an empty
+    /// partition counts as loaded only once a response has arrived, so the first fetch must not
+    /// wait for records.
     waits: bool,
     /// Failed fetches in a row.
     failures: u32,
@@ -105,8 +107,8 @@ impl StateTopicReader {
         let mut leaders = self.cluster.watch();
 
         loop {
-            // The records of a deleted topic say nothing about the site, and its offsets are not
-            // those of the new topic.
+            // If the state topic was recreated, start from scratch. The records of the deleted
+            // topic no longer apply, and its offsets are not those of the new topic.
             if let Some(partitions) = self.partitions_of_successor(&mut followed_id) {
                 self.model.clear(partitions);
                 positions = self.positions();
@@ -175,7 +177,8 @@ impl StateTopicReader {
         }
     }
 
-    /// The partitions to fetch from each leader. Empty while the metadata shows another topic.
+    /// The partitions to fetch from each leader. Empty while the metadata shows a topic ID other
+    /// than the expected one.
     fn partitions_by_leader(
         &self,
         positions: &BTreeMap<i32, i64>,
@@ -245,7 +248,7 @@ impl StateTopicReader {
                 .flat_map(|outcome| &mut outcome.partitions)
             {
                 failed |= !fetched.error_code.is_none();
-                // This error does not contain the log start.
+                // A response with this error does not contain the log start offset, so ask for it.
                 if fetched.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
                     let start = log_start(&cluster, &fetched.partition, Lane::StateTail).await;
                     fetched.log_start_offset = start.unwrap_or(0);
@@ -284,7 +287,8 @@ impl StateTopicReader {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => {
                 // The log start offset has advanced, or an election has truncated the log. Read it
-                // again: state epochs show which records are new.
+                // again from the start. State records have version numbers (state epochs), which
+                // show which of them are new.
                 *position = fetched.log_start_offset;
                 return;
             }
@@ -315,7 +319,8 @@ impl StateTopicReader {
             if !is_control && !is_aborted {
                 match Records::new(batch, INFLATED_BYTES) {
                     Ok(content) => records.extend(state_records(content, &fetched.partition)),
-                    // Another read would fail too, and would keep all later states from the model.
+                    // Skip the batch. Reading it again would fail too, and would block all later
+                    // state records.
                     Err(error) => warn!(
                         partition = %fetched.partition, %error,
                         "cannot read a batch of the state topic, skipping it"
@@ -339,8 +344,8 @@ impl StateTopicReader {
     }
 }
 
-/// The state records of a batch with their offsets. An unknown record gets only a DEBUG line,
-/// because the coordinator of the partition counts and logs it.
+/// The state records of a batch with their offsets. An unknown record gets only a DEBUG line here,
+/// because the process that writes this partition already counts and logs it.
 fn state_records<E: Display>(
     content: impl Iterator<Item = Result<Record, E>>,
     partition: &TopicPartition,

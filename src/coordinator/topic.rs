@@ -31,7 +31,8 @@ pub struct StateTopic {
     pub replication_factor: i16,
 }
 
-/// The ids of the state topic, because a new topic can get the same name.
+/// The current and earlier topic IDs of the state topic. They tell a recreated topic from the
+/// deleted one of the same name.
 #[derive(Debug, Default)]
 pub(super) struct TopicIds {
     current: Option<TopicId>,
@@ -43,7 +44,8 @@ impl TopicIds {
     /// Records the id of the existing topic. True if it is a new topic with another log.
     pub(super) fn replace_current(&mut self, id: TopicId) -> bool {
         match self.current.replace(id) {
-            // Without topic ids, a topic found after a loss counts as new.
+            // The same topic as before. A zero ID proves nothing, because the cluster has no topic
+            // IDs: a topic that reappears there counts as new.
             Some(before) if before == id && !id.is_zero() => false,
             before => {
                 self.past.extend(before.filter(|before| !before.is_zero()));
@@ -89,7 +91,7 @@ pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicId
     }
 }
 
-/// Returns when an upgrade of the cluster has given the topic its first id.
+/// Returns when an upgrade of the cluster has given a topic ID to a state topic that had none.
 pub(super) async fn until_first_id(cluster: &Cluster, name: &Arc<str>, known: TopicId) {
     let mut leaders = cluster.watch();
     let has_id = leaders.wait_for(|metadata| known.lacks(metadata.topic_id(name)));
@@ -97,7 +99,8 @@ pub(super) async fn until_first_id(cluster: &Cluster, name: &Arc<str>, known: To
         return std::future::pending().await;
     }
 
-    // During a rolling upgrade, some brokers still show no id. The pause keeps the reloads apart.
+    // During a rolling upgrade, some brokers still show no ID, so this can happen repeatedly. The
+    // caller reloads the topic each time, and the pause limits how often.
     sleep(CHECK_PAUSE).await;
 }
 
@@ -253,7 +256,7 @@ mod tests {
         );
         let none = ErrorCode::NONE;
         let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        // (error, id, what it means while the topic has the current id)
+        // Columns: error code, topic ID in the metadata, and whether the topic counts as deleted.
         let table = [
             (none, current, false),
             (none, later, true),

@@ -1,9 +1,13 @@
 //! Applies the plan of a *pair* (two mirrors in opposite directions) to the state topic.
 //!
-//! Only one of the two mirrors may replicate a topic at a time. To take its *turn*, a mirror writes
-//! a claim, reads the other site's state topic, and starts only if the topic is still free. This
-//! file also stores the other site's commands, and records topics that an operator has made
-//! writable manually. `domain::failback::planner` makes the plan.
+//! Only one of the two mirrors may replicate a topic at a time; that period is its *turn*. To take
+//! its turn, a mirror first writes a *claim*, a state record that announces its intent. It then
+//! reads the other site's state topic, and starts only if the opposite mirror has neither claimed
+//! the topic nor is replicating it.
+//!
+//! This file also stores the other site's switch and failover commands, and records topics that an
+//! operator has made writable manually. `domain::failback::planner` makes the plan, which says in
+//! which direction each topic should be mirrored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,16 +38,17 @@ pub enum TurnError {
 pub enum StartedBy {
     /// The topic starts only if the plan still says so after the claim.
     Plan,
-    /// An operator has chosen the direction. It is enough that the opposite mirror leaves the topic
-    /// free.
+    /// An operator has chosen the direction. It is enough that the opposite mirror neither
+    /// replicates nor claims the topic.
     Operator,
 }
 
-/// The facts that the record of a mirror gets from the process that coordinates it.
+/// The facts that are stored in a mirror's own state record.
 #[derive(Debug)]
 pub struct MirrorIdentity {
     pub source_cluster_id: Arc<str>,
-    /// The configuration names this id, so it may replace another recorded id.
+    /// True if the configuration names `source_cluster_id`. Only then may it replace a different
+    /// recorded ID.
     pub is_confirmed: bool,
     /// Identifies the mirror's settings.
     pub fingerprint: i64,
@@ -52,7 +57,7 @@ pub struct MirrorIdentity {
 }
 
 impl Handle {
-    /// Sets or removes the pair of a mirror of this process.
+    /// Registers the `Pairing` of a mirror that this process runs; `None` removes it.
     #[doc(hidden)]
     pub fn set_pairing(&self, mirror: &str, pairing: Option<Pairing>) {
         let mut pairings = self.pairings.all();
@@ -65,8 +70,9 @@ impl Handle {
         self.pairings.all().get(mirror).cloned()
     }
 
-    /// Writes the record of a mirror. If the source of a pair is confirmed as another cluster, the
-    /// mirror's stopped topics end.
+    /// Writes the state record of a mirror. If the mirror has a pair, and the configuration
+    /// confirms that its source is now a different cluster, the state records of the topics that it
+    /// no longer replicates are marked for removal.
     #[doc(hidden)]
     pub async fn record_identity(
         &self,
@@ -83,8 +89,8 @@ impl Handle {
 
         self.decide(&mirror, move |draft, mirror| {
             let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);
-            // The stopped topics belong to the old cluster, which the operator has declared
-            // replaced.
+            // These topics were mirrored from the old source cluster until a switch or failover.
+            // The operator has declared that cluster replaced, so their state is obsolete.
             if may_end && old.is_some_and(|old| !old.is_empty() && *old != source_cluster_id) {
                 draft.end_stopped_topics(mirror);
             }
@@ -94,9 +100,9 @@ impl Handle {
         .await
     }
 
-    /// Claims topics, reads the state topic of the pair, and starts each topic that is still due.
-    /// Returns the topics that the mirror has started. A claim that stays after an error is settled
-    /// by the next call for its topic.
+    /// Claims topics, reads the other site's state topic, and starts each topic that may still
+    /// start. Returns the topics that the mirror has started. If an error leaves a claim behind,
+    /// the next call for that topic either starts it or withdraws the claim.
     #[doc(hidden)]
     pub async fn take_turns(
         &self,
@@ -156,7 +162,9 @@ impl Handle {
                 if started_by == StartedBy::Operator {
                     draft.set_note(mirror, &topic, Note::Chosen);
                 } else {
-                    // A rejected `start` may have left a repair permit on the active topic.
+                    // A rejected `start` command may have left an approval to remove records from
+                    // this topic while clients were using it. An automatic start must not use that
+                    // approval.
                     draft.remove_note(NoteKind::RepairAllowed.of(mirror, &topic));
                 }
                 started.insert(topic);
@@ -170,8 +178,9 @@ impl Handle {
         Ok(started)
     }
 
-    /// The plan according to the current records of both sites, as required before fencing,
-    /// truncating or deleting. Only the mirror's coordinator can obtain it.
+    /// The plan according to the latest records of both state topics, as required before denying
+    /// writes to a topic, truncating it or deleting it. Fails unless this process is the one that
+    /// writes the mirror's state records.
     #[doc(hidden)]
     pub async fn current_plan(&self, pairing: &Pairing) -> Result<Plan, TurnError> {
         if !pairing.read_to_end().await {
@@ -186,8 +195,9 @@ impl Handle {
         Ok(plan(&renewing.await?))
     }
 
-    /// Stores those updates of the `earlier` plan that a new reading of the pair's state topic
-    /// confirms. So each stored fact about the pair was read after the record that it changes.
+    /// Stores what the `earlier` plan has learned about the other site's commands. It first reads
+    /// that site's state topic again, and keeps only the updates that a new plan confirms. So an
+    /// update never rests on information that is older than the state record it changes.
     #[doc(hidden)]
     pub async fn store_commands(&self, pairing: &Pairing, earlier: &Plan) -> Result<(), TurnError> {
         if !pairing.read_to_end().await {
@@ -208,7 +218,8 @@ impl Handle {
         Ok(storing.await?)
     }
 
-    /// See `Draft::release_topics`.
+    /// Ends the mirroring of topics that someone has made writable manually, and returns those that
+    /// it changed. See `Draft::release_topics`.
     #[doc(hidden)]
     pub async fn release_topics(
         &self,

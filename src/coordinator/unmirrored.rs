@@ -30,7 +30,8 @@ impl ReadModel {
         )
     }
 
-    /// The topics whose copies have the records of an earlier topic. `source` is the newest listing.
+    /// The topics that were deleted and recreated on the source, so that their copies still have
+    /// the records of the earlier topic. `source` is the source's latest metadata.
     #[doc(hidden)]
     pub fn recreated_topics(
         &self,
@@ -44,6 +45,7 @@ impl ReadModel {
         notes.into_keys().collect()
     }
 
+    /// What is known about the copies of the topics that the source has deleted.
     #[doc(hidden)]
     pub fn kept_copies(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, KeptCopy> {
         self.note_values(NoteKind::KeptCopy, mirror, Note::kept_copy)
@@ -52,7 +54,8 @@ impl ReadModel {
     /// What will happen to the old copy of a recreated topic.
     #[doc(hidden)]
     pub fn replacement(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Outlook {
-        // Until the new topic is noted, the outlook is that of a deleted one.
+        // Until the recreation is recorded, the stored `outlook` was decided for a topic that was
+        // only deleted, and does not apply.
         let is_noted = self.unmirrored_cause(mirror, topic) == Some(UnmirroredCause::Recreated);
         match self.note(&NoteKind::KeptCopy.of(mirror, topic)) {
             Some(Note::KeptCopy(copy)) if is_noted => copy.outlook,
@@ -60,14 +63,15 @@ impl ReadModel {
         }
     }
 
-    /// By the name of the rescue topic.
+    /// Describes the records that were saved from the old copies of recreated topics, by the name
+    /// of the topic that they were saved to (the *rescue topic*).
     #[doc(hidden)]
     pub fn old_records(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OldRecords> {
         self.note_values(NoteKind::OldRecords, mirror, Note::old_records)
     }
 
-    /// True for a rescue topic with the records of a deleted topic, at any mirror, including a
-    /// deleted one.
+    /// True if this rescue topic has the records of a deleted topic. Looks at all mirrors,
+    /// including deleted ones.
     #[doc(hidden)]
     pub fn has_old_records(&self, rescue_topic: &Arc<str>) -> bool {
         let has_note = |shard: &Shard| {
@@ -76,7 +80,8 @@ impl ReadModel {
         !self.shards_where(has_note).is_empty()
     }
 
-    /// The value of [`Note::SourceWiped`].
+    /// If the source has lost all recorded topics at once, returns the IDs stored in
+    /// [`Note::SourceWiped`].
     #[doc(hidden)]
     pub fn wiped_topics(&self, mirror: &Arc<str>) -> Option<Vec<TopicId>> {
         match self.note(&NoteKind::SourceWiped.of_mirror(mirror))? {
@@ -85,7 +90,8 @@ impl ReadModel {
         }
     }
 
-    /// The evidence in a listing of the `source` that its missing topics were deleted one by one.
+    /// Looks for a survivor in the `source`'s metadata. The topics that the opposite mirror
+    /// (`pair`) has recorded count too.
     #[doc(hidden)]
     pub fn survivor(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! The source can itself be the destination of another mirror, in a chain or after a failover. Its
 //! state topic then tells whether a topic is a copy, and which of its configs are truemirror's
-//! overrides and not the owner's values.
+//! temporary overrides and not the values that its users have set.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,11 +22,11 @@ use truemirror_kafka::consumer_groups::offsets::logs;
 use super::ReadModel;
 use super::earlier::Earlier;
 
-/// How long a reader of configs waits for the newest records of the source's state topic.
+/// How long `catch_up` waits for the newest records of the source's state topic.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often to poll the reader's position. Polling is needed because a batch without state records
-/// sends no notification.
+/// How often to check how far the state topic has been read. Polling is needed because a batch
+/// without state records sends no notification.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
@@ -61,9 +61,9 @@ impl Upstream {
         snapshot
     }
 
-    /// Waits until the model has the records that the state topic has now, at most for
-    /// `CATCH_UP_TIMEOUT`. A source that dies meanwhile ends the wait too, so the caller must reach
-    /// the source again before it records a config.
+    /// Waits until the in-memory copy has the records that the state topic has now, at most for
+    /// `CATCH_UP_TIMEOUT`. It also returns if the source fails meanwhile. So before the caller
+    /// stores a topic config based on this copy, it must check that the source still responds.
     #[truemirror_host::boxed]
     pub async fn catch_up(&self, source: &Cluster) {
         if self.model().is_some_and(ReadModel::is_loaded) {
@@ -71,8 +71,8 @@ impl Upstream {
         }
     }
 
-    /// Waits until the model has the records that the state topic has now. False if that is not
-    /// certain within `limit`.
+    /// Waits until the in-memory copy has the records that the state topic has now. False if that
+    /// is not certain within `limit`.
     pub async fn read_to_end(&self, source: &Cluster, limit: Duration) -> bool {
         let Some(SourceStateTopic { name, model }) = self.0.get() else {
             return false;
@@ -80,8 +80,10 @@ impl Upstream {
         read_to_end(source, name, model, limit).await
     }
 
-    /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the
-    /// state topic of its destination, the cluster with `cluster_id`.
+    /// For a topic that `mirror` no longer replicates after a switch or failover, returns for each
+    /// partition what has happened since: whether a reverse mirror replicates it, or producers have
+    /// moved back to the source. `here` is the state topic of the destination, the cluster with
+    /// `cluster_id`.
     pub fn successors(
         &self,
         mirror: &Arc<str>,
@@ -98,7 +100,8 @@ impl Upstream {
         let mut ways_back = there.map(|(model, _)| model.mirrors()).unwrap_or_default();
         ways_back.retain(|_, other| Some(&other.source_cluster_id) == cluster_id);
 
-        // `finish` stops a reverse mirror too, but the producers stay where they are.
+        // A reverse mirror that has ended normally means a failback. But `truemirror finish` ends
+        // it too, and then the producers stay where they are.
         let is_finished_here = there.is_some_and(|(model, _)| {
             ways_back.keys().any(|name| {
                 model.note(&NoteKind::Finished.of(name, topic))
@@ -126,27 +129,31 @@ impl Upstream {
         successors.collect()
     }
 
-    /// For the reverse of a mirror that skipped old records: the offset below which only the
-    /// destination has records. Otherwise 0.
+    /// If the opposite mirror skipped old records when it copied this partition to our source,
+    /// returns the offset where it began. Only our destination has the records below it. Otherwise
+    /// 0.
     pub fn only_original_below(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         self.model()
             .map_or(0, |model| model.first_offset(name, ids.reversed()))
     }
 
-    /// See [`ReadModel::has_copied_into`].
+    /// True if a mirror has written to the source topic with this ID. See
+    /// [`ReadModel::has_copied_into`].
     pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.model()
             .is_some_and(|model| model.has_copied_into(topic, topic_id))
     }
 
-    /// The mirror into the source that is bulk filling this partition, or may be about to.
+    /// Returns the mirror that writes to this source partition, if it is skipping offsets there by
+    /// appending placeholder records in bulk, or may be about to.
     pub fn filling(&self, name: &TopicPartition, topic_id: TopicId) -> Option<Arc<str>> {
         let model = self.model()?;
         model.mirrors().into_keys().find(|mirror| {
             let Some(topic) = model.topic(mirror, &name.topic) else {
                 return false;
             };
-            // The source can have partitions that the mirror never begins.
+            // The source can have partitions that the mirror never starts on, and that never get a
+            // state. Use the state of partition 0 for them.
             let state_of =
                 |index| model.partition(&MirrorPartition::new(mirror, &name.topic, index));
             let value = state_of(name.partition)
@@ -164,17 +171,17 @@ impl Upstream {
         })
     }
 
-    /// A number that changes with the content.
+    /// A number that changes whenever the content of the source's state topic does.
     pub fn version(&self) -> Option<u64> {
         self.model().map(|model| *model.watch().borrow())
     }
 
-    /// The owner's values of the configs that a mirror into the source overrides for this topic;
-    /// empty if there is no such mirror.
+    /// If another mirror writes to this source topic and overrides some of its configs, returns the
+    /// values that those configs should have without the overrides. Otherwise empty.
     ///
     /// A mirror records these values before it overrides the configs, and removes them after it has
-    /// restored them. So call this before reading the topic's configs, and again after that and
-    /// [`Self::catch_up`]. Use both results.
+    /// restored them. Either can happen while the caller reads the topic's configs. So call this
+    /// before that read, and again after the read and a [`Self::catch_up`]. Use both results.
     pub fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<ConfigChange> {
         let Some(model) = self.model() else {
             return Vec::new();
@@ -206,7 +213,8 @@ pub(super) async fn read_to_end(
             .collect();
         let count = partitions.len();
         let (mut ends, _) = logs(cluster, partitions.clone(), limit).await;
-        // One lost connection must not make the state topic look unreadable.
+        // Retry once, so that a single lost connection does not make the state topic look
+        // unreadable.
         if ends.len() < count {
             (ends, _) = logs(cluster, partitions, limit).await;
         }

@@ -46,8 +46,8 @@ pub enum NoResponse {
 }
 
 impl Unwritable {
-    /// With `caps_minimum`, the brokers lower `min.insync.replicas` to the number of replicas of a
-    /// partition.
+    /// Returns why the topic would reject writes, if it would. `caps_minimum` is true if the
+    /// brokers lower `min.insync.replicas` to the number of replicas of a partition.
     fn of(
         topic: &TopicMetadata,
         permissions: Option<i32>,
@@ -78,7 +78,8 @@ impl Unwritable {
             })
     }
 
-    /// Reads the topic's metadata, authorized operations and configs.
+    /// Returns why the topic `name` would reject writes, if it would. Reads its metadata,
+    /// authorized operations and configs.
     pub async fn find(
         cluster: &Cluster,
         name: &Arc<str>,
@@ -117,6 +118,7 @@ impl Unwritable {
         }))
     }
 
+    /// The message for the operator. `name` is the name of the state topic.
     pub fn words(&self, name: &str) -> String {
         format!(
             "truemirror cannot write to the state topic {name}, so a stop or a switch would fail: \

@@ -17,7 +17,7 @@ use super::earlier::Earlier;
 use super::model::ReadModel;
 
 impl ReadModel {
-    /// The records of the topics of all mirrors.
+    /// The state records of all topics of all mirrors.
     #[doc(hidden)]
     pub fn topics_of_all(&self) -> Vec<(Arc<str>, TopicValue)> {
         let mirrors = self.mirrors().into_keys();
@@ -27,6 +27,7 @@ impl ReadModel {
             .collect()
     }
 
+    /// Returns, for each topic, the principals to which the mirror denies Read on the standby.
     #[doc(hidden)]
     pub fn read_fences(&self, mirror: &Arc<str>) -> ReadFences {
         self.note_values(NoteKind::ReadFence, mirror, Note::read_fence)
@@ -66,8 +67,10 @@ impl ReadModel {
 }
 
 impl Earlier<'_> {
-    /// The id of the write fence that a switch in the other direction has left at the destination,
-    /// unless the mirror with this `record` has taken it over.
+    /// In a switch, the opposite mirror sets a write fence on its source, which is our destination.
+    /// That fence blocks our appends too, until our mirror *takes it over* by replacing it with
+    /// ACLs that deny only other principals. Returns the ID of such a fence, unless the topic's
+    /// state `record` shows that it has been taken over.
     #[doc(hidden)]
     pub fn fence_to_take(&self, topic: &Arc<str>, record: &TopicValue) -> Option<i64> {
         let (there, destination) = self.there?;
@@ -80,7 +83,7 @@ impl Earlier<'_> {
             .filter(|id| record.write_fences.taken != Some(*id))
     }
 
-    /// True while the mirror must take a write fence over before it can write to the topic.
+    /// True while the mirror must still take over a write fence before it can write to the topic.
     #[doc(hidden)]
     pub fn has_write_fence(&self, topic: &Arc<str>) -> bool {
         let record = self.here.topic(self.mirror, topic).unwrap_or_default();

@@ -1,9 +1,13 @@
-//! The read model: this process's in-memory copy of the state topic, with lookups for mirrors,
-//! topics, partitions and *notes* (newer record types, which older versions ignore).
+//! The read model: this process's in-memory copy of the state topic, in which truemirror stores the
+//! state of its mirrors. It has lookups for mirrors, topics, partitions and *notes* (small state
+//! records with one fact each, which older versions ignore).
 //!
-//! It can lag behind the log, so state changes are not decided from it; the coordinators do that.
-//! If the state topic is deleted, the read model is the only copy, and the topic is restored from
-//! it.
+//! It can lag behind the log, so state changes are not decided from it. That is done by each state
+//! partition's *coordinator*, the one process that writes it. If the state topic is deleted, the
+//! read model is the only copy, and the topic is restored from it.
+//!
+//! A mirrored topic is *stopped* when its mirroring has ended and it is writable, as after a
+//! failover.
 
 mod deletion;
 mod notes;
@@ -46,8 +50,8 @@ type Pick<V, T> = fn(&V) -> Option<T>;
 struct FollowedShard {
     /// Snapshots share it, so it is copied only if it changes while one of them exists.
     shard: Arc<Shard>,
-    /// The states of an earlier, deleted topic, until a coordinator has taken over the log of the
-    /// new topic.
+    /// The states from a deleted state topic. They are kept until a coordinator has taken over this
+    /// partition of the new one.
     remembered: Option<Arc<Shard>>,
     /// Mirrors that were deleted after this process had read the partition.
     deleted: BTreeSet<Arc<str>>,
@@ -76,10 +80,11 @@ impl FollowedShard {
         Arc::make_mut(&mut self.shard).apply_record(offset, record);
     }
 
-    /// Starts to read the log of a new topic.
+    /// Starts to read a new state topic, and remembers the states of the previous one.
     fn begin(&mut self) {
         let shard = std::mem::take(&mut self.shard);
-        // If no coordinator took over the last log, the older states are more complete.
+        // If no coordinator took over the previous state topic, it was never fully restored. The
+        // states remembered from the one before are then more complete, so keep those.
         self.remembered.get_or_insert(shard);
         self.end = 0;
     }
@@ -102,7 +107,8 @@ struct Inner {
 #[derive(Clone, Debug, Default)]
 pub struct ReadModel {
     inner: Arc<Inner>,
-    /// For the state topic of a source: its records have the names of the originals.
+    /// The mirror's topic prefix, if this is the state topic of its source. Callers pass topic
+    /// names with that prefix, but the source's state records have them without it.
     pub(crate) prefix: TopicPrefix,
 }
 
@@ -155,8 +161,8 @@ impl ReadModel {
         }
     }
 
-    /// The first offset of a copy that skipped older records, according to the note of any mirror;
-    /// otherwise 0.
+    /// The first offset of a destination partition if mirroring skipped its older records
+    /// (`mirror.topics.start`), according to the note of any mirror; otherwise 0.
     #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
@@ -181,8 +187,9 @@ impl ReadModel {
             .collect()
     }
 
-    /// Starts to read a topic with this many partitions. Shows the states of an earlier topic,
-    /// partition by partition, until a coordinator has taken over the new log.
+    /// Starts to read a state topic with this many partitions. If it replaces a deleted one,
+    /// lookups keep returning the old states of each partition until a coordinator has taken it
+    /// over.
     pub(super) fn begin(&self, partitions: i32) {
         let mut shards = self.write();
         for followed in shards.iter_mut() {
@@ -203,8 +210,8 @@ impl ReadModel {
             .send_modify(|version| *version = version.wrapping_add(1));
     }
 
-    /// The states of an earlier topic that are missing in the log of this partition. See
-    /// [`Shard::restored_from`].
+    /// The states from a deleted state topic that are missing in `log`, the same partition of the
+    /// new one. See [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {
         let shards = self.read();
         let remembered =
@@ -212,7 +219,8 @@ impl ReadModel {
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
 
-    /// The notes and the records of commands of an earlier topic in this partition.
+    /// The notes and the recorded operator commands that this partition had in a deleted state
+    /// topic.
     pub(super) fn restored_notes(&self, partition: i32) -> Vec<ShardRecord> {
         let shards = self.read();
         let remembered =
@@ -281,8 +289,8 @@ impl ReadModel {
         }
     }
 
-    /// The number of offsets that the source had when mirroring of a stopped topic began, and that
-    /// never reached the destination.
+    /// For a stopped topic, the number of offsets that the source had when mirroring began, and
+    /// that never reached the destination.
     #[doc(hidden)]
     pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
         let Some(Note::FirstEnds(first_ends)) = self.note(&NoteKind::FirstEnds.of(mirror, topic))
@@ -294,7 +302,8 @@ impl ReadModel {
             let key = MirrorPartition::new(mirror, topic, index);
             let copied_end = match self.history(&key) {
                 Some(history) => history.copied_end,
-                // A turn between clusters without topic ids leaves no history.
+                // Clusters without topic IDs get no `History` record, so use the offset at which
+                // mirroring last stopped.
                 None => self
                     .last_mirror(&key)
                     .map_or(0, |last| last.last_mirror_offset.max(0)),
@@ -422,7 +431,7 @@ impl ReadModel {
         }
     }
 
-    /// The history of the last period in which a mirror replicated a partition.
+    /// How far both logs were equal in the last period in which a mirror replicated this partition.
     pub fn history(&self, key: &MirrorPartition) -> Option<History> {
         match self.of_partition(key, StateKey::History)? {
             StateValue::History(value) => Some(value),
@@ -430,7 +439,8 @@ impl ReadModel {
         }
     }
 
-    /// The records that deleted mirrors have left of a topic, one for each state partition at most.
+    /// The state records that deleted mirrors have left about a topic that they had stopped. There
+    /// is at most one for each state partition.
     pub(crate) fn stopped_topics(&self, topic: &Arc<str>) -> Vec<StoppedTopicValue> {
         let shards = self.read();
         let shards = shards.iter().map(FollowedShard::shown);
@@ -455,7 +465,7 @@ impl ReadModel {
             .collect()
     }
 
-    /// The record of a topic.
+    /// The state record of a topic.
     pub fn topic(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = StateKey::Topic {
             mirror: Arc::clone(mirror),
@@ -476,7 +486,7 @@ impl ReadModel {
             .any(|followed| followed.deleted.contains(mirror))
     }
 
-    /// The record of a mirror.
+    /// The state record of a mirror.
     pub fn mirror(&self, mirror: &Arc<str>) -> Option<MirrorValue> {
         let key = StateKey::Mirror {
             mirror: Arc::clone(mirror),
@@ -546,8 +556,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// The deleted, recreated and deselected topics. The listings of a mirror's topics and
-    /// partitions leave them out.
+    /// The topics that the source has deleted or recreated, or that the configuration no longer
+    /// selects. `topics` and `partitions_of` leave them out.
     #[doc(hidden)]
     pub fn hidden_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let notes = self.unmirrored(mirror).into_iter();
@@ -562,8 +572,8 @@ impl ReadModel {
         self.pick_topics(mirror, |topic| Some(topic.clone()))
     }
 
-    /// Like [`Self::topics`], with the [hidden topics](Self::hidden_topics). Their copies still
-    /// have config overrides and ACLs.
+    /// Like [`Self::topics`], but includes the [hidden topics](Self::hidden_topics), whose
+    /// destination topics still have the mirror's config overrides and ACLs.
     #[doc(hidden)]
     pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         self.pick_all_topics(mirror, |topic| Some(topic.clone()))
@@ -629,7 +639,7 @@ impl ReadModel {
         record.is_some_and(|mirror| mirror.source_cluster_id == *source_cluster_id)
     }
 
-    /// The recorded ACLs of a mirror.
+    /// The ACLs that a mirror has recorded as created by itself.
     pub fn copied_acls(&self, mirror: &Arc<str>) -> BTreeSet<AclRule> {
         let shards = self.read();
         let rules = shards
@@ -638,8 +648,8 @@ impl ReadModel {
         rules.cloned().collect()
     }
 
-    /// A mirror's records about groups, in key order, up to the first key for which `fits` is
-    /// false.
+    /// A mirror's state records about consumer groups, in key order, up to the first key for which
+    /// `fits` is false.
     #[doc(hidden)]
     pub fn group_records(
         &self,
@@ -657,8 +667,10 @@ impl ReadModel {
             .collect()
     }
 
-    /// The topics of a mirror that need the configs of a fill stage, or must get their usual
-    /// configs back. A stop does the latter itself.
+    /// Returns the topics whose configs must change because of a *fill*, in which truemirror skips
+    /// offsets by appending placeholder records that the log cleaner later removes. Each topic
+    /// needs either the configs for the returned stage of the fill, or its usual configs back. A
+    /// stopped topic is not listed for the latter, because stopping it restores them.
     #[doc(hidden)]
     pub fn filled_topics(
         &self,
@@ -809,7 +821,7 @@ mod tests {
     }
 
     #[test]
-    fn the_model_reports_unread_partitions_and_its_size() {
+    fn the_read_model_reports_unread_state_partitions_and_its_number_of_keys() {
         let model = ReadModel::default();
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),
@@ -834,7 +846,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_belongs_to_the_first_mirror_to_record_it_or_to_the_lower_name() {
+    fn a_topic_belongs_to_the_mirror_that_records_it_first_or_on_a_tie_to_the_lower_name() {
         use truemirror_domain::state_topic::state::DesiredState::{Mirroring, Stopped};
         let record = |key, value| StateRecord {
             key,

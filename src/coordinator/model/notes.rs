@@ -1,5 +1,8 @@
 //! Looks up notes in the read model, the in-memory copy of the state topic. A *note* is a small
 //! state record with one fact about a mirror or a topic.
+//!
+//! A *rescue topic* receives the records that only the destination has, before a repair removes
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +18,8 @@ use truemirror_domain::types::{TopicId, TopicPartition};
 use super::ReadModel;
 
 impl ReadModel {
-    /// The log start of a partition when this cluster became its active cluster, if a mirror has
-    /// noted it for the topic with this id.
+    /// The log start offset that a partition had when clients moved to this cluster, if a mirror
+    /// has noted it for the topic with this ID.
     #[doc(hidden)]
     pub fn active_from(&self, name: &TopicPartition, topic_id: TopicId) -> Option<i64> {
         let shards = self.read();
@@ -25,25 +28,27 @@ impl ReadModel {
         });
         let log_starts = notes.filter_map(|note| note.active_from()?.of_topic(topic_id));
 
-        // A partition that is newer than the note has begun at 0.
+        // A partition that was added after the note was written began at offset 0.
         log_starts
             .map(|starts| starts.get(&name.partition).copied().unwrap_or(0))
             .max()
     }
 
-    /// The values of [`Note::FirstEnds`], by topic.
+    /// Returns, for each topic, the source's end offsets when mirroring began
+    /// ([`Note::FirstEnds`]).
     #[doc(hidden)]
     pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
         self.note_values(NoteKind::FirstEnds, mirror, Note::ends)
     }
 
-    /// The values of [`Note::LateStart`], by topic.
+    /// Returns, for each topic whose older records were skipped, where mirroring began
+    /// ([`Note::LateStart`]).
     #[doc(hidden)]
     pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
         self.note_values(NoteKind::LateStart, mirror, Note::late_start)
     }
 
-    /// The value of [`Note::Differences`].
+    /// The persistent differences between the mirror's two clusters ([`Note::Differences`]).
     #[doc(hidden)]
     pub fn differences(&self, mirror: &Arc<str>) -> NotedDifferences {
         match self.note(&NoteKind::Differences.of_mirror(mirror)) {
@@ -52,7 +57,7 @@ impl ReadModel {
         }
     }
 
-    /// True if an operator has dismissed the required action for this rescue topic, in any mirror.
+    /// True if an operator has dismissed the warning about this rescue topic, in any mirror.
     #[doc(hidden)]
     pub fn is_acknowledged(&self, rescue_topic: &Arc<str>) -> bool {
         let mut mirrors = self.mirrors().into_keys();
@@ -62,7 +67,8 @@ impl ReadModel {
         })
     }
 
-    /// The value of [`Note::EarlyRescue`], at any mirror, including a deleted one.
+    /// The progress of saving records to this rescue topic before their repair was approved
+    /// ([`Note::EarlyRescue`]). Looks at all mirrors, including deleted ones.
     #[doc(hidden)]
     pub fn early_rescue(&self, rescue_topic: &Arc<str>) -> Option<EarlyRescue> {
         let shards = self.read();
@@ -77,7 +83,8 @@ impl ReadModel {
         notes.find_map(Note::early_rescue).cloned()
     }
 
-    /// The value of [`Note::FailoverOffsets`], at any mirror.
+    /// Returns, for each partition, where mirroring ended in the failover that left the records of
+    /// this rescue topic behind ([`Note::FailoverOffsets`]). Looks at all mirrors.
     #[doc(hidden)]
     pub fn failover_offsets(&self, rescue_topic: &Arc<str>) -> Option<OffsetsByPartition> {
         let mut mirrors = self.mirrors().into_keys();
@@ -89,7 +96,7 @@ impl ReadModel {
         })
     }
 
-    /// The quotas that a mirror claims.
+    /// The client quotas that a mirror has found on its source. Other mirrors must not undo them.
     #[doc(hidden)]
     pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {
         self.note_values(NoteKind::Quota, mirror, Note::quota)

@@ -1,5 +1,8 @@
 //! Determines which mirror owns a destination topic when several mirrors select the same name. It
 //! uses only the read model, the in-memory copy of the state topic.
+//!
+//! A mirror has *stopped* a topic if it has ended the mirroring and made the topic writable, as in
+//! a failover. Clients may then write to it, so other mirrors must leave it alone.
 
 use std::sync::Arc;
 
@@ -15,9 +18,10 @@ use truemirror_domain::types::TopicId;
 use super::ReadModel;
 
 impl ReadModel {
-    /// True if the mirror must not start on this new topic: `stop --all` has stopped its topics,
-    /// and the pattern of such a topic also selects the new one. A topic with its own pattern is
-    /// the next stage of a migration.
+    /// True if the mirror must not start on this new topic, because the mirror has failed over:
+    /// `stop --all` has stopped its topics, and the new topic matches the same include pattern as
+    /// one of them. A topic that only another pattern selects may start, since it is the next stage
+    /// of a migration.
     #[doc(hidden)]
     pub fn defers_new_topic(
         &self,
@@ -43,7 +47,8 @@ impl ReadModel {
     pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
         let tenure_of = |mirror: &Arc<str>| {
             let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);
-            // A finished topic has lost its record, and still belongs to its clients.
+            // `truemirror finish` removes the state record of a topic. If the clients stayed on
+            // this cluster, the topic still counts as stopped.
             recorded.or_else(|| {
                 let note = self.note(&NoteKind::Finished.of(mirror, topic))?;
                 (note == Note::Finished(Side::Destination)).then_some(MirrorTopicState::Stopped)
@@ -70,15 +75,15 @@ impl ReadModel {
         self.topic_claims(mirror, topic).rival()
     }
 
-    /// Another mirror that has stopped the topic, unless this mirror has begun with it. Such a
-    /// topic belongs to its clients.
+    /// Another mirror that has stopped the topic, unless `mirror` has already started to mirror it.
     pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
         self.topic_claims(mirror, topic).stopped_by()
     }
 
-    /// The mirror that stopped an existing topic, if `mirror` must leave the topic to its owner.
-    /// With `"recreate"` and `"truncate"` this also holds after the other mirror was deleted: the
-    /// topic could lose its records.
+    /// The mirror that stopped an existing topic, if `mirror` must therefore leave the topic to the
+    /// clients that write to it. If `on_divergence` is `"recreate"` or `"truncate"`, this applies
+    /// even after the other mirror was deleted, because mirroring could then remove the clients'
+    /// records.
     pub fn owned_since(
         &self,
         mirror: &Arc<str>,
@@ -94,8 +99,8 @@ impl ReadModel {
         claims.left_to_clients_by()
     }
 
-    /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with
-    /// the topic. `None` matches any id.
+    /// A deleted mirror that had stopped the topic with this ID, unless `mirror` has already
+    /// started to mirror it. `None` matches any ID.
     pub fn left_by(
         &self,
         mirror: &Arc<str>,

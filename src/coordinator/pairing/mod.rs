@@ -1,6 +1,7 @@
 //! Gathers the facts that decide in which direction a *pair* (two mirrors in opposite directions)
-//! replicates each topic: both state topics, and the topics of both clusters. It passes this
-//! snapshot to the failback planner, and `turns` writes the resulting changes.
+//! replicates each topic: truemirror's state topics on both clusters, and the lists of their topics
+//! (`Listings`). It passes this snapshot to the failback planner, and the `turns` module writes the
+//! resulting changes.
 //!
 //! A destination topic is *held* while it has the mirror's config overrides, and *released* if an
 //! operator has removed them to make it writable.
@@ -44,7 +45,8 @@ use super::pair_records::PairRecords;
 use super::selector::TopicSelector;
 use super::upstream::Upstream;
 
-/// The time limit for a fact about the source. A command waits for it.
+/// The timeout for a request to either cluster. It is short because an operator's command may be
+/// waiting.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause between two attempts to read the state topic of the source.
@@ -56,6 +58,7 @@ pub struct Pairing {
     pub names: Names,
     /// False if a cluster is identified by its address, which can differ between the sites.
     pub are_clusters_named: bool,
+    /// Clients reach both clusters through one bootstrap address.
     has_shared_address: bool,
     selector: TopicSelector,
     on_unselected: OnUnselected,
@@ -69,13 +72,15 @@ pub struct Pairing {
     lacks_state_topic: AtomicBool,
     /// The cluster that clients use at the first start, if the configuration names it.
     first_active: Direction,
-    /// The listings of the last round of this process.
+    /// The topics of both clusters, as this process last listed them.
     listings: Mutex<Arc<Listings>>,
-    /// The topics that this process has seen with their config overrides. It reapplies these if
-    /// they change, so an operator cannot make such a topic writable manually.
+    /// The destination topics that this process has seen with their config overrides. From then on
+    /// it reapplies the overrides if they change, so an operator cannot make such a topic writable
+    /// manually.
     held: Mutex<BTreeSet<Arc<str>>>,
-    /// Allows one `take_turns` at a time, so that the mirror does not withdraw the claim of a
-    /// running command.
+    /// Allows one call of `Handle::take_turns` at a time. That call first records the mirror's
+    /// intent to start on a topic, and withdraws it if the start is not due. The mirror's periodic
+    /// call must not withdraw what a running operator command has recorded.
     pub(super) turn_permit: Semaphore,
 }
 
@@ -152,7 +157,7 @@ impl Pairing {
         &self.here
     }
 
-    /// The facts that need no further request.
+    /// Builds listings from the given metadata alone, without further requests.
     pub fn list_names(
         &self,
         source: Option<&Metadata>,
@@ -161,8 +166,8 @@ impl Pairing {
         Listings::of(source, destination, &self.selector)
     }
 
-    /// Reads what a plan needs in addition to the state topics. `None` means that a cluster is
-    /// unreachable.
+    /// Reads what a plan needs in addition to the state topics. An argument is `None` if that
+    /// cluster is unreachable.
     #[truemirror_host::boxed]
     pub async fn list(
         &self,
@@ -178,7 +183,8 @@ impl Pairing {
             return listings;
         };
 
-        // Only the plan of these topics depends on whether their logs have records.
+        // Read end offsets only for the topics whose direction depends on which of their logs have
+        // records.
         let mut undirected = self.plan_by(&listings).topics;
         undirected.retain(|_, topic| topic.needs_logs);
         let undirected: Vec<Arc<str>> = undirected.into_keys().collect();
@@ -236,14 +242,16 @@ impl Pairing {
     }
 
     /// True until this process has confirmed that no operator made the topic writable manually.
-    /// Applying the config overrides earlier would destroy the evidence.
+    /// Until then it must not apply the config overrides again, since their absence is the only
+    /// evidence of that.
     pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
         !self.held().contains(topic) && self.here.held_copy(&self.names.mirror, topic).is_some()
     }
 
-    /// Keeps the listings of a round for [`Self::plan`].
+    /// Stores the latest listings for [`Self::plan`].
     pub fn set_listings(&self, listings: Listings) {
-        // While this process cannot reach the destination, an operator may remove the overrides.
+        // While this process cannot reach the destination, an operator may remove the overrides. So
+        // all topics must be checked again afterwards.
         if listings.destination.is_none() {
             self.held().clear();
         }
@@ -259,12 +267,13 @@ impl Pairing {
         plan(&self.snapshot())
     }
 
+    /// Like `plan`, with these listings instead of the latest ones.
     pub fn plan_by(&self, listings: &Listings) -> Plan {
         plan(&self.snapshot_with(listings, []))
     }
 
-    /// A command that sends clients to the destination. With a listing of the `destination` it can
-    /// also name topics that no mirror has copied there.
+    /// Builds the command for a switch or failover that moves clients to the destination. Given the
+    /// `destination`'s metadata, it can also cover topics that no mirror has copied there.
     pub fn command(&self, cause: PromotionCause, destination: Option<&Metadata>) -> Command {
         let listings = self.list_names(None, destination);
         let snapshot = self.snapshot_with(&listings, []);
@@ -366,7 +375,8 @@ impl Pairing {
         }
     }
 
-    /// Compares the state topic that a cluster lists with the id that the other site has `noted`.
+    /// Tells whether a cluster's state topic was deleted or recreated. Compares its ID in `listing`
+    /// with `noted`, the ID that the other site has stored for it.
     fn compare_state_topic(&self, noted: Option<ShortId>, listing: Option<&Listing>) -> StateTopic {
         let Some((noted, listing)) = noted.zip(listing) else {
             return StateTopic::Unknown;
@@ -390,9 +400,11 @@ impl Pairing {
         (!id.is_zero()).then(|| id.into())
     }
 
+    /// Whether the source's state topic is readable, and what it says about the opposite mirror.
     pub fn link(&self) -> Link {
         match self.upstream.model() {
-            // The source was rebuilt, and the model still has the old cluster's state topic.
+            // The source cluster was rebuilt with a new cluster ID, and our in-memory copy still
+            // has the old cluster's state topic.
             _ if self.source.is_replaced() => Link::Unreadable,
             Some(there) if there.is_loaded() => {
                 let id = self.destination.cluster_id();
@@ -418,7 +430,8 @@ impl Pairing {
         self.selector.selects_name(topic)
     }
 
-    /// By topic: the id of the write fence that a switch of the pair has left at the destination.
+    /// Returns, for each topic, the ID of the write fence (ACLs that deny writes) that the opposite
+    /// mirror has left on our destination in a switch.
     pub fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
         let there = self.records().there;
         there
@@ -428,8 +441,9 @@ impl Pairing {
             .unwrap_or_default()
     }
 
-    /// The facts by which a pair copies ACLs. The active side also decides while the other mirror
-    /// cannot run.
+    /// The facts that decide which ACLs this mirror of a pair copies; `None` if they are unknown.
+    /// They are also available while the opposite mirror has never run or has another source, so
+    /// that the active cluster's ACLs are still copied then.
     pub fn acls(&self) -> Option<PairedAcls> {
         let mut theirs = match self.link() {
             Link::Mutual => self.upstream.model()?.copied_acls(&self.names.pair),
@@ -452,8 +466,10 @@ impl Pairing {
         })
     }
 
-    /// The time of the opposite mirror's last failover of a topic. If no broker has reported that
-    /// time, the host's clock is used: even if it is wrong, it can only withhold an approval.
+    /// The time of the opposite mirror's last failover of a topic. A failover approves the removal
+    /// of unmirrored records, except those with a later timestamp. If no broker has reported the
+    /// time, that of the host's clock is used. That is safe even if the clock is wrong, because the
+    /// time can only narrow the approval.
     pub fn failover_time_ms(&self, topic: &Arc<str>) -> Option<i64> {
         let there = self.upstream.model()?;
         let pair = &self.names.pair;
@@ -468,11 +484,14 @@ impl Pairing {
         of_command.or_else(|| Some(there.topic(pair, topic)?.source_watch?.began_ms))
     }
 
-    /// Lowers the current `log_ends` to the records whose removal the last failover approves. The
-    /// other site or a partition's owner may have seen the topic earlier, with lower end offsets.
+    /// A failover approves the removal of the unmirrored records that the failed cluster, now our
+    /// destination, had when it came back. Records written later are not covered. So this lowers
+    /// its current `log_ends` to any lower end offsets that were seen earlier, by the other site or
+    /// by the process that mirrors the partition.
     pub fn covered_by_failover(&self, topic: &Arc<str>, mut log_ends: LogOffsets) -> LogOffsets {
-        // A manually configured reverse mirror begins only when an operator starts it, so that
-        // moment counts as the return of the cluster.
+        // If the two mirrors do not name each other as their pair, this one begins only when an
+        // operator starts it. That moment then counts as the return of the cluster, so what the
+        // other site saw before is ignored.
         let PairRecords { link, there, .. } = self.records();
         let their_record = there
             .filter(|_| link == Link::Mutual)
@@ -519,8 +538,8 @@ impl Pairing {
         Some(topics.into_iter().filter(exists).collect())
     }
 
-    /// Those of `topics` that the opposite mirror neither replicates nor claims; `None` if its
-    /// state topic cannot be read.
+    /// Those of `topics` that the opposite mirror neither replicates nor is about to start on;
+    /// `None` if its state topic cannot be read.
     pub async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
         let is_read = self.read_to_end_with_retries().await;
         let plan = plan(&self.snapshot_with(&self.last_listings(), &topics));
@@ -532,8 +551,8 @@ impl Pairing {
         is_read.then_some(topics)
     }
 
-    /// Finds out whether the source has a state topic. A `listing` also leaves out a topic that
-    /// truemirror may not see, so only a request by name proves that it is absent.
+    /// Finds out whether the source has a state topic. A `listing` of all topics omits those that
+    /// truemirror may not describe, so only a request by name proves that it is absent.
     pub async fn look_for_state_topic(&self, listing: &Metadata) {
         let is_absent = if listing.topics.contains_key(&self.names.state_topic) {
             Some(false)
@@ -565,8 +584,8 @@ impl Pairing {
         self.upstream.read_to_end(&self.source, TIMEOUT).await
     }
 
-    /// For an operator's command, which can come before this process has noticed that the source is
-    /// back.
+    /// Like `read_to_end`, but retries until the timeout. An operator's command needs this, because
+    /// it can come before this process has noticed that the source is reachable again.
     #[truemirror_host::boxed]
     pub async fn read_to_end_with_retries(&self) -> bool {
         let reading = async {

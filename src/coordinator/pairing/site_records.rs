@@ -1,5 +1,8 @@
-//! Reads what the state topic of one site says about a pair's topics, as input for the planner that
-//! decides which cluster is active.
+//! Reads what the state topic of one site says about the topics of a *pair* (two mirrors in
+//! opposite directions), as input for the planner that decides which cluster is active.
+//!
+//! A topic is *stopped* when its mirroring ends and it becomes writable, either in a planned switch
+//! or in a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,14 +18,17 @@ use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use crate::listings::Listing;
 use crate::model::ReadModel;
 
-/// The records of one mirror in one state topic.
+/// The state records of one mirror in one state topic.
 pub(super) struct SiteRecords<'m> {
     pub(super) model: &'m ReadModel,
     pub(super) mirror: &'m Arc<str>,
     pub(super) topics: BTreeMap<Arc<str>, TopicValue>,
     pub(super) commands: BTreeMap<Scope, Commands>,
+    /// The topics that are gone, and whose state records are being removed.
     ended: BTreeSet<Arc<str>>,
+    /// The topics that the source has deleted or recreated, or that are no longer selected.
     unmirrored: BTreeSet<Arc<str>>,
+    /// The topics that a failover has made active here after the other cluster had deleted them.
     revived: BTreeSet<Arc<str>>,
     /// The last switch, if it has stopped its topics.
     pub(super) switch: Option<Arc<SwitchValue>>,
@@ -30,8 +36,9 @@ pub(super) struct SiteRecords<'m> {
 
 impl<'m> SiteRecords<'m> {
     pub(super) fn of(model: &'m ReadModel, mirror: &'m Arc<str>) -> Self {
-        // The record of a command is written before the stop of its topic. In this order, no stop
-        // is read without its command.
+        // A switch or failover writes the state record of its command first, and then marks the
+        // topic as stopped. So read in the opposite order, topics first: a stopped topic is then
+        // never seen without its command.
         let topics = model.all_topics(mirror);
         Self {
             model,
@@ -50,6 +57,7 @@ impl<'m> SiteRecords<'m> {
         }
     }
 
+    /// The ID that this site has stored for the other site's state topic.
     pub(super) fn other_state_topic(&self) -> Option<ShortId> {
         match self
             .model
@@ -60,9 +68,12 @@ impl<'m> SiteRecords<'m> {
         }
     }
 
+    /// True if a planned switch, and not a failover, has stopped the topic.
     fn was_switched(&self, name: &Arc<str>) -> bool {
-        // Versions up to 0.4.0 record only their last switch. That record stays through later
-        // turns, so it explains only the first stop, and only if no failover has left a note.
+        // Versions up to 0.4.0 record only the mirror's last switch, and nothing per topic. That
+        // state record stays when the direction changes again later. So it proves a switch only in
+        // the topic's first period of mirroring (`turn`), and only if no failover has been recorded
+        // for the topic.
         let is_in_last_switch = || {
             self.switch.as_ref().is_some_and(|switch| switch.has(name))
                 && self.topics.get(name).is_none_or(|record| record.turn <= 1)
@@ -74,7 +85,8 @@ impl<'m> SiteRecords<'m> {
         self.model.is_switched(self.mirror, name) || is_in_last_switch()
     }
 
-    /// The topics with a record, and those that a command of this site has named.
+    /// The topics that have a state record, and those that an operator's command at this site has
+    /// named.
     pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         let promoted = self
             .commands
@@ -86,7 +98,8 @@ impl<'m> SiteRecords<'m> {
         self.topics.keys().chain(promoted)
     }
 
-    /// The facts of this site about a topic. Moves its record and its commands out of `self`.
+    /// Returns the facts of this site about a topic. Moves the topic's state record and commands
+    /// out of `self`.
     pub(super) fn take_site(&mut self, name: &Arc<str>, listing: Option<&Listing>) -> Site {
         let first_partition = MirrorPartition::new(self.mirror, name, 0);
         let mut stopped = self.model.stopped_topics(name).into_iter();

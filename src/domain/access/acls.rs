@@ -169,18 +169,20 @@ impl fmt::Display for AclRule {
 pub struct AclChanges {
     /// ACLs to create.
     pub create: BTreeSet<AclRule>,
-    /// The ACLs in `create` that the state topic does not list yet. Record them first.
+    /// The ACLs in `create` that the state topic does not list as truemirror's yet. Record them
+    /// there before creating them.
     pub own: BTreeSet<AclRule>,
-    /// Recorded ACLs to remove. Delete their records afterwards.
+    /// ACLs that truemirror has created and must now remove. Delete their state records afterwards.
     pub remove: BTreeSet<AclRule>,
-    /// Recorded ACLs that no longer exist: delete their records.
+    /// ACLs that are no longer wanted and no longer exist. Only their state records must be
+    /// deleted.
     pub forget: BTreeSet<AclRule>,
 }
 
 impl AclChanges {
-    /// The changes that mirror the source ACLs selected by `is_selected`: create the missing ACLs, and
-    /// remove mirrored ACLs that the source no longer has. `owned` has the ACLs that truemirror
-    /// created. It never removes or adopts any other ACL.
+    /// The changes that mirror the source ACLs selected by `is_selected`: create the missing ACLs,
+    /// and remove mirrored ACLs that the source no longer has. `owned` has the ACLs that truemirror
+    /// created. No other ACL is ever removed, or recorded as truemirror's.
     pub fn between(
         source: &BTreeSet<AclRule>,
         destination: &BTreeSet<AclRule>,
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_acls_are_created_and_only_ours_are_removed() {
+    fn missing_acls_are_created_and_only_those_that_truemirror_created_are_removed() {
         // Columns: source, destination, owned; then create, own, remove, forget. The configuration
         // does not select ACLs on X.
         for (source, destination, owned, create, own, remove, forget) in [
@@ -257,7 +259,7 @@ mod tests {
             ("a", "", "a", "a", "", "", ""),
             ("", "", "a", "", "", "", "a"),
             ("X", "", "", "", "", "", ""),
-            // The configuration has changed.
+            // X was mirrored earlier, but the configuration no longer selects it.
             ("aX", "aX", "aX", "", "", "X", ""),
             ("X", "X", "", "", "", "", ""),
         ] {

@@ -13,8 +13,8 @@ pub const EVERYBODY: &str = "User:*";
 /// The literal name that matches all resources of a type.
 pub const ALL_NAMES: &str = "*";
 
-/// A prefix followed by this character stands for all names with that prefix that match no longer
-/// pattern.
+/// A character that no real name contains. A prefix followed by it is a sample name for all names
+/// with that prefix that no more specific ACL matches.
 pub(crate) const ANY_ENDING: char = '\0';
 
 /// The name of the only resource of the type CLUSTER.
@@ -248,7 +248,8 @@ pub fn allows(rule: &AclRule, operation: Operation) -> bool {
     rule.permission == Permission::Allow && (rule.operation == operation || is_implied)
 }
 
-/// A denial implies nothing: a user who is denied Read may still describe the resource.
+/// True if the ACL denies the operation. Unlike an ALLOW, a DENY implies no other operations: a
+/// user who is denied Read may still describe the resource.
 pub fn denies(rule: &AclRule, operation: Operation) -> bool {
     rule.permission == Permission::Deny && [operation, Operation::All].contains(&rule.operation)
 }

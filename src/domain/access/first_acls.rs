@@ -20,7 +20,7 @@ pub fn is_first_acl(rule: &AclRule, existing: &Acls) -> bool {
     !existing.guards(rule.resource_type, &least_guarded)
 }
 
-/// The ACLs among the creations that would be the first of a resource.
+/// Those of the ACLs to create that would be the first ACL of some resource.
 pub fn first_acls(changes: &AclChanges, existing: &Acls) -> BTreeSet<AclRule> {
     let creations = changes.create.iter();
     creations

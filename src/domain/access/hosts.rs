@@ -40,6 +40,7 @@ impl Hosts {
         }
     }
 
+    /// True if a client at `origin` matches this host.
     pub fn contains(self, origin: Origin) -> bool {
         match (self, origin) {
             (Self::All, _) => true,

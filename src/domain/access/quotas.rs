@@ -62,9 +62,9 @@ pub struct QuotaChange {
 }
 
 /// The quotas to set at the destination, ordered by entity and key. Quotas that only the
-/// destination has stay, because nothing records their creator. Quotas of `own_client_id`, the
-/// client id of truemirror, are not copied: the operators of the destination limit truemirror
-/// there.
+/// destination has are never removed, because truemirror cannot tell who created them. Quotas of
+/// `own_client_id`, the client ID of truemirror, are not copied: it is up to the operators of the
+/// destination to limit truemirror there.
 pub fn quota_changes(
     source: &Quotas,
     destination: &Quotas,
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_of_the_source_are_set_and_others_stay() {
+    fn source_quotas_are_copied_and_quotas_only_on_the_destination_are_kept() {
         const RATE: &str = "producer_byte_rate";
         let cases: [(&str, Cluster<'_>, Cluster<'_>, &[&str]); 8] = [
             ("nothing", &[], &[], &[]),

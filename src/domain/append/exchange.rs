@@ -77,7 +77,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// The number of offsets, and so of sequences.
+    /// The number of offsets, which is also the number of sequence numbers that the batch uses.
     pub(super) fn count(&self) -> u32 {
         u32::try_from(self.end_offset.saturating_sub(self.first_offset)).unwrap_or(u32::MAX)
     }
@@ -124,7 +124,8 @@ pub enum Response {
     Appended {
         /// The offset of the first record, as the broker reports it.
         base_offset: i64,
-        /// True if the response has a log-append time: the batch was already in the log.
+        /// True if the response has a log-append time. That is how a duplicate shows: the batch was
+        /// already in the log.
         repeated: bool,
     },
     /// A temporary error, or one that the machine resolves by reading the log (not leader, too few
@@ -136,7 +137,8 @@ pub enum Response {
     Lost,
 }
 
-/// The outcome of a filler request.
+/// The outcome of a request that writes fillers. It is a WriteTxnMarkers request, so fillers are
+/// transaction markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FillResponse {
     /// Error code 0.
@@ -265,7 +267,7 @@ pub enum ResumeCause {
     Lost,
     /// The partition has another leader, or a new connection to its leader.
     LeaderMoved,
-    /// Fillers had an unexpected outcome.
+    /// A request that writes fillers had an unexpected outcome.
     FillDoubt,
 }
 
