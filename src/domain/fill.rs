@@ -10,25 +10,29 @@
 //! | gap | jump | empty records while no group reads, else control records | control records |
 //! | holes | left in the log | in bulk in the first copy of a compacted topic, else control records | control records |
 //!
-//! A range that is quick to append is appended under every method, except a gap that is followed by
-//! a backlog.
+//! "Jump" means that the takeover skips the range. "In bulk" means large batches of fillers, which
+//! the log cleaner removes later.
+//!
+//! A range that is quick to fill is filled by plain appends under every method, except a gap that
+//! is followed by many records (see `BACKLOG`).
 
 use std::time::Duration;
 
-/// The append machine receives at most this many offsets of a hole at once. Then the strategy is
+/// At most this many offsets of a hole are queued for control records at once. Then the strategy is
 /// chosen again.
 pub const CONTROL_STEP: i64 = 250_000;
 
-/// This many records after a gap can extend into another segment. Control records carry the time at
-/// which they were written and stay in the first segment, so a lookup by timestamp would find no
-/// offset in the later segments.
+/// With this many records after a gap, control records are avoided for the gap, because the records
+/// can extend into another segment. Control records carry the time at which they were written,
+/// which is later than the timestamps of those records. A lookup by timestamp would therefore end
+/// in the segment with the control records, and find no offset in the later segments.
 const BACKLOG: i64 = 1_000;
 
 /// The default of `mirror.fill.threshold`.
 pub const THRESHOLD: Duration = Duration::from_secs(10);
 
-/// The latency per hole: control records wait for the preceding batch, and the next batch waits for
-/// them.
+/// The latency that each hole adds if control records fill it. They are sent only after the
+/// preceding batch was acknowledged, and the next batch waits for them in turn.
 pub const HOLE_TIME: Duration = Duration::from_millis(1);
 
 /// The fixed time of a takeover: registering as a broker, the elections, and handing the partitions
@@ -55,7 +59,7 @@ const EMPTY_RECORDS: Rate = Rate {
     bytes_per_hundred: 84,
 };
 
-/// The speed includes the log cleaner's pass.
+/// Fillers for holes, which the log cleaner removes. The speed includes the cleaner's pass.
 const BULK_FILLERS: Rate = Rate {
     offsets_per_second: 1_100_000,
     bytes_per_hundred: 190,
@@ -85,7 +89,8 @@ impl Method {
     }
 }
 
-/// Records in the state topic whether a partition's log may hold fillers that consumers can see.
+/// Says whether a partition's log may hold fillers that consumers can see, and how far their
+/// removal has come. It is stored in the state topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FillStage {
     /// The log has no such fillers.
@@ -95,7 +100,8 @@ pub enum FillStage {
     Prefix,
     /// Holes are filled in bulk.
     Filling,
-    /// One more append rolls the last segment that has fillers.
+    /// The holes are filled. One more append must roll the last segment that has fillers, because
+    /// the log cleaner skips the active segment.
     Closing,
     /// The cleaner removes the fillers.
     Cleaning,
@@ -108,7 +114,7 @@ impl FillStage {
         matches!(self, Self::Filling | Self::Closing | Self::Cleaning)
     }
 
-    /// The number in the state topic and in mirror calls.
+    /// The number that stands for this stage in the state topic and in truemirror's own API.
     #[doc(hidden)]
     pub const fn number(self) -> i8 {
         match self {
@@ -148,7 +154,7 @@ pub enum Kind {
 /// How the copy gets past offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FillStrategy {
-    /// truemirror leads the partition, and writes no filler.
+    /// A takeover: truemirror leads the partition and skips the offsets, without writing fillers.
     Leave,
     /// Large batches of empty records, which DeleteRecords or the log cleaner removes.
     Bulk,
@@ -178,7 +184,7 @@ impl FillRange {
     }
 }
 
-/// The records and holes of a part of a log.
+/// Counts of the offsets and holes in a part of a log, from which the rest is estimated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
     /// All offsets, with and without records.
@@ -216,17 +222,19 @@ pub struct FillConditions {
     pub method: Method,
     /// `mirror.fill.threshold`
     pub threshold: Duration,
-    /// The number of partitions of the topic. They tend to be alike, and they share the brokers.
+    /// The number of partitions of the topic. The time for one partition is multiplied by it,
+    /// because the partitions of a topic tend to be alike and share the same brokers.
     pub partitions: u32,
     /// The destination has not rejected a takeover recently.
     pub may_lead: bool,
-    /// No consumer will see a bulk filler.
+    /// `FillStrategy::Bulk` is safe, because no consumer will see its fillers.
     pub may_bulk: bool,
     /// The number of offsets in the source's log.
     pub source_offsets: i64,
-    /// The time for the holes of the range, at the measured speed of the destination.
+    /// The time that filling the holes of the range would take, at the measured speed of the
+    /// destination.
     pub measured: Duration,
-    /// A switch or a stop waits for the copy.
+    /// A switch or failover is waiting for this partition to catch up.
     pub is_awaited: bool,
 }
 
@@ -285,7 +293,8 @@ pub struct Cost {
     pub kept_bytes: u64,
 }
 
-/// For [`FillStrategy::Leave`], the time is that of a takeover with this partition alone.
+/// Estimates the time and disk space for getting past the range with this strategy. For
+/// [`FillStrategy::Leave`], the time is that of a takeover with this partition alone.
 pub fn cost(fill_range: FillRange, way: FillStrategy) -> Cost {
     let (rate, holes) = match (way, fill_range.kind) {
         (FillStrategy::Leave, _) => {
@@ -392,7 +401,8 @@ mod tests {
     #[test]
     fn each_fill_method_chooses_its_strategy_for_a_large_offset_range() {
         use FillStrategy::{Bulk, Control, Leave};
-        // The method, may_lead, may_bulk, and the ways of a prefix, a gap and holes.
+        // The method, `may_lead`, `may_bulk`, and the expected strategies for a prefix, a gap and
+        // holes.
         for (method, may_lead, may_bulk, wanted) in [
             (Method::Takeover, true, true, [Leave, Leave, Leave]),
             (Method::Takeover, true, false, [Leave, Leave, Leave]),
@@ -415,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fill_is_slow_if_the_whole_topic_would_exceed_the_threshold() {
+    fn filling_missing_offsets_is_slow_if_the_whole_topic_would_exceed_the_threshold() {
         // The range, the topic's partition count, the threshold in seconds.
         for (fill_range, partitions, threshold, wanted) in [
             (fill_range(Kind::Prefix, 100_000_000, 1), 1, 10, false),
@@ -469,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_scaled_to_the_remaining_offsets() {
+    fn the_missing_offsets_in_a_sample_are_extrapolated_to_the_rest_of_the_log() {
         assert_eq!(
             Sample::default().fill_range(9),
             fill_range(Kind::Holes, 0, 0)
@@ -523,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_fill_stage_reads_as_cleaning() {
+    fn an_unknown_fill_stage_number_is_read_as_waiting_for_the_log_cleaner() {
         for number in 0..=4 {
             assert_eq!(FillStage::from_number(number).number(), number);
         }
@@ -531,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_gap_before_a_backlog_is_not_filled_with_control_records() {
+    fn expired_offsets_before_many_records_are_not_filled_with_control_records_by_default() {
         let gap = FillRange::between(Kind::Gap, 5, 6);
         for (method, source_offsets, way) in [
             (Method::Append, 999, FillStrategy::Control),

@@ -19,33 +19,36 @@ pub struct Clearance(());
 /// An action that can destroy records, with the facts about those records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destruction {
-    /// A repair deletes or truncates a topic.
+    /// A repair deletes or truncates a topic that has diverged from its source.
     Repair {
         /// The records that only this cluster has, and whose removal nobody has approved.
         unpermitted_records: u64,
-        /// `mirror.policy.rescue`
+        /// `mirror.policy.rescue`: the records are saved to a rescue topic before they are removed.
         rescues: bool,
     },
-    /// A mirrored partition follows the log start offset of its source.
+    /// The log start offset of a mirrored partition is advanced to that of its source.
     LogStart {
         source_start: i64,
         /// See [`kept_below`].
         kept_below: i64,
     },
-    /// DeleteRecords removes the records of a copy below `new_start`.
+    /// DeleteRecords removes the records of a mirrored partition below `new_start`.
     Trim {
         new_start: i64,
-        /// The mirror has compared or written all offsets below this one. The comparison counts the
-        /// records that only this cluster has as a repair does, and fails if there is one.
+        /// The mirror has written all offsets below this one, or has compared them with the source.
+        /// Like a repair, that comparison looks for records that only this cluster has, and it
+        /// fails if it finds one. So no such record lies below this offset.
         checked_end: i64,
     },
     /// A topic gets a `retention.bytes`, or an operator is told to set it.
     SizeLimit {
         limit: i64,
-        /// The lowest limit under which the topic keeps the records that its original would keep.
+        /// The lowest limit under which the topic keeps the records that the source topic would
+        /// keep.
         needed: i64,
     },
-    /// truemirror deletes its last copy of the records of a deleted topic.
+    /// A topic was deleted on the active cluster, and truemirror now deletes its last copy of the
+    /// records.
     Expiry {
         /// An upper bound of the records that the active cluster never had; `None` if it is unknown.
         own_records: Option<u64>,
@@ -74,7 +77,8 @@ pub enum Passage {
 pub struct RescueDue(());
 
 impl RescueDue {
-    /// All in-sync replicas of the rescue topic have the records now.
+    /// Grants the clearance. To be called once all in-sync replicas of the rescue topic have the
+    /// records.
     pub const fn rescued(self) -> Clearance {
         Clearance(())
     }
@@ -126,9 +130,12 @@ impl Destruction {
     }
 }
 
-/// The offset below which only `copy` has records, because its source started at `active_from` when
-/// it became the active cluster. The source lost these records while it was the standby, so neither
-/// its applications nor its retention meant to delete them. 0 if there are none.
+/// Returns the offset below which only the mirrored partition has records, or 0 if there are none.
+/// `copy` is the offset range of that partition, and `active_from` is the log start offset that its
+/// source had when it became the active cluster.
+///
+/// The source lost the earlier records while it was the standby, so neither its applications nor
+/// its retention meant to delete them. They must therefore not be deleted from the copy.
 pub fn kept_below(active_from: i64, copy: Range<i64>) -> i64 {
     if copy.start < active_from && !copy.is_empty() {
         active_from
@@ -142,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repair_removes_only_approved_records_and_rescues_them_first() {
+    fn a_diverged_topic_loses_only_approved_records_after_saving_them_to_a_rescue_topic() {
         let passage = |unpermitted_records, rescues| {
             Destruction::Repair {
                 unpermitted_records,

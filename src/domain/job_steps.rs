@@ -21,14 +21,15 @@ use crate::topics::read_only::is_probe;
 
 pub struct AclFacts<'f> {
     pub acls: &'f BySide<BTreeSet<AclRule>>,
-    /// The ACLs that the state topic lists as the mirror's.
+    /// The ACLs that this mirror has copied, according to the state topic.
     pub recorded: BTreeSet<AclRule>,
     /// The ACLs that were mirrored from the destination to the source. They are not mirrored back.
     pub returning: BTreeSet<AclRule>,
     pub claims: &'f AclClaims,
-    /// Set if the mirror is part of a pair.
+    /// Set if the mirror is part of a pair, that is, another mirror runs in the opposite direction.
     pub paired: Option<PairedAcls>,
-    /// Based on this mirror's state records alone. A pair gets them from its plan.
+    /// Which topics applications use on each cluster, based on this mirror's state records alone.
+    /// It is not used for a pair, which takes this from the plan for both directions.
     pub active_topics: ActiveTopics,
     pub state_topic: &'f str,
     /// The principal that truemirror authenticates as on the source, unless only the brokers know
@@ -36,20 +37,23 @@ pub struct AclFacts<'f> {
     pub source_principal: Option<&'f str>,
 }
 
-/// The result still has write fences and ACLs that other mirrors claim, because the job must read
-/// their records again right before it acts.
+/// Returns the ACLs to create and remove on the destination. The result may still include write
+/// fences (truemirror's ACLs that deny writes) and ACLs that other mirrors claim. The sync job
+/// filters those out itself, because it must read their state records again right before it acts.
 pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -> AclChanges {
     let BySide {
         source,
         destination,
     } = facts.acls;
 
-    // The ACLs that test for a superuser were not mirrored, and their own job removes them.
+    // The state topic also lists the ACLs that truemirror creates to test whether it is a
+    // superuser. They were not mirrored, and the job that created them removes them.
     let mut owned = facts.recorded;
     owned.retain(|rule| !is_probe(rule));
 
-    // truemirror's grants on the source are never copied. Older versions did copy them, and it may
-    // depend on those copies by now, so they stay for as long as they exist.
+    // The ACLs of truemirror's own principal on the source are never copied. Older versions did
+    // copy them, and truemirror may depend on those copies by now. So existing copies are kept, but
+    // not created again.
     let own = own_principals(source, facts.state_topic, facts.source_principal);
     let is_for_applications = |rule: &AclRule| !own.contains(&*rule.principal);
     let is_copy = |rule: &AclRule| owned.contains(rule) && destination.contains(rule);
@@ -71,7 +75,8 @@ pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -
     changes
 }
 
-/// `claims` are those of the other mirrors, and `client_id` is that of truemirror itself.
+/// Returns the quota changes to make on the destination. `claims` are the quotas that the other
+/// mirrors need, and `client_id` is that of truemirror itself.
 pub fn quota_step(
     quotas: BySide<Quotas>,
     claims: &[QuotaNotes],
@@ -88,7 +93,8 @@ pub struct GroupConfigStep {
     pub contested: Vec<ConfigChange>,
 }
 
-/// `copied` has the keys that the mirror has set for this group.
+/// Returns the changes to make to one group's configs on the destination. `copied` has the keys
+/// that this mirror has set for the group.
 pub fn group_config_step(
     group: &str,
     configs: BySide<&Values>,

@@ -1,10 +1,10 @@
 //! Formulas for memory sizing: how large a container must be, how a mirror divides its share of
 //! `limits.memory`, and the overhead of queued batches. `mirror/memory.rs` tracks the actual usage.
 
-/// The program, its threads and its connections.
+/// The fixed memory of the program, its threads and its connections.
 const PROCESS_BYTES: usize = 64 << 20;
 
-/// The state, the metadata, the metrics and the status of a partition.
+/// The memory for the state, the metadata, the metrics and the status of one partition.
 const PARTITION_BYTES: usize = 12 << 10;
 
 /// The memory that the container of a process needs, given `limits.memory` and the partitions of
@@ -33,7 +33,8 @@ pub fn served_partitions(takeover_bytes: usize) -> usize {
     (takeover_bytes / SERVED_PARTITION_BYTES).max(1)
 }
 
-/// The memory of queue entries, in proportion to the bytes of their batches.
+/// The memory that the bookkeeping entries of queued batches take, in proportion to the bytes of
+/// the batches themselves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Overhead {
     percent: usize,
@@ -79,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn smaller_batches_leave_less_memory_for_records() {
+    fn smaller_batches_have_more_overhead_so_fewer_record_bytes_fit_into_memory() {
         for (entry, batch, records) in [
             (0, 0, 1_000_000),
             (150, 100_000, 1_000_000),

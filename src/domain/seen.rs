@@ -1,6 +1,7 @@
 //! The result of reading a fact from a cluster: present, known to be absent, or unknown, with the
-//! cause. There is deliberately no default, because callers must treat "unknown" differently: a
-//! loss estimate has to count such a topic, and a removal has to reject it.
+//! cause. There is deliberately no default, because callers must treat "unknown" differently. For
+//! example, an estimate of data loss must still count a topic that could not be read, and an action
+//! that removes records must reject it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ pub enum Seen<T> {
     Unknown(Unread),
 }
 
-/// Why a fact is unknown. Each text includes all causes.
+/// Why a fact is unknown. Each text includes the whole chain of underlying errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unread {
     #[error("the cluster was not queried")]
@@ -30,7 +31,7 @@ pub enum Unread {
 impl<T> Seen<T> {
     pub const NOT_ASKED: Self = Self::Unknown(Unread::NotAsked);
 
-    /// The result of a search that is known to be complete.
+    /// Converts the result of a search that is known to be complete, so that `None` means absent.
     pub fn found(value: Option<T>) -> Self {
         value.map_or(Self::Absent, Self::Is)
     }
@@ -93,7 +94,8 @@ impl<K: Ord, V> Readings<K, V> {
             .ok_or_else(|| self.unknown.get(key).cloned().unwrap_or(Unread::NotAsked))
     }
 
-    /// Only for a caller that treats each missing key as unknown.
+    /// Returns the values that were read. The caller must treat a missing key as unknown, not as
+    /// absent.
     pub const fn known(&self) -> &BTreeMap<K, V> {
         &self.known
     }

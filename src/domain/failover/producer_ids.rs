@@ -7,20 +7,23 @@
 //! standby until its next ID is above all those of the active cluster. The clusters swap roles
 //! after each move, so later producers always have higher IDs than earlier ones.
 
-/// The IDs that the active cluster may hand out after the last comparison.
+/// The standby's IDs must be at least this far above those of the active cluster, because the
+/// active cluster may hand out more IDs after the two were last compared.
 pub const MARGIN: i64 = 10_000;
 
 /// The maximum number of IDs that truemirror uses up per second.
 pub const IDS_PER_SECOND: i64 = 2_000;
 
-/// The standby advances this far beyond the margin, so that it need not advance in each round.
+/// The standby advances this far beyond `MARGIN`, so that it need not advance after every
+/// comparison.
 const RESERVE: i64 = MARGIN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IdLevels {
     /// The highest ID that a broker of the active cluster has handed out.
     pub active: i64,
-    /// The lowest among the last IDs of the standby's brokers. Each has a block of its own.
+    /// The lowest among the last IDs that the standby's brokers have handed out. Each broker
+    /// assigns IDs from a block of its own.
     pub standby: i64,
 }
 
@@ -29,12 +32,14 @@ impl IdLevels {
         self.standby.saturating_sub(self.active)
     }
 
-    /// The IDs that the standby must use up before the margin holds; 0 if it does.
+    /// Returns how many IDs the standby must use up to be `MARGIN` ahead of the active cluster; 0
+    /// if it already is.
     pub fn missing(self) -> i64 {
         MARGIN.saturating_sub(self.distance()).max(0)
     }
 
-    /// The ID that each standby broker should reach now. `None` while half of the reserve is left.
+    /// Returns the ID that each standby broker should reach now. `None` while the standby is still
+    /// ahead by `MARGIN` plus half of `RESERVE`.
     pub fn goal(self) -> Option<i64> {
         let is_due = self.distance() < MARGIN + RESERVE / 2;
         is_due.then(|| self.active.saturating_add(MARGIN + RESERVE))
@@ -46,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_standby_advances_before_the_margin_is_used_up() {
+    fn the_standby_advances_its_producer_ids_before_the_active_cluster_gets_too_close() {
         for (active, standby, missing, goal) in [
             (0, 0, 10_000, Some(20_000)),
             (50_000, 1_000, 59_000, Some(70_000)),

@@ -7,19 +7,20 @@ use std::time::Duration;
 /// A source whose brokers reject connections counts as down after this time.
 pub const REFUSED: Duration = Duration::from_millis(500);
 
-/// A source that does not respond at all counts as down after this time. A busy source responds
-/// late, and its last records must not be lost.
+/// A source that does not respond at all counts as down after this time. It is longer than
+/// `REFUSED`, because a source that is merely busy also responds late, and its last records must
+/// not be lost.
 pub const SILENT: Duration = Duration::from_secs(10);
 
 /// A source that has responded during the stop has this long to respond again, to elect a leader
 /// for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
-/// How long the readiness report of a `stop` command waits for the source.
+/// How long the readiness report that a `stop` command requests may wait for the source.
 pub const VERDICT_WAIT: Duration = Duration::from_millis(1_500);
 
-/// How long a stop waits for the source's topic listing. After that, it begins with the known
-/// topics, and the mirror's coordinator keeps listing.
+/// How long a stop waits for the source to list its topics. After that, it begins with the topics
+/// that are already known, while the process that coordinates the mirror keeps asking for the list.
 pub const LISTING_WAIT: Duration = Duration::from_millis(500);
 
 /// How long the final consumer offset sync waits for a source that has been unreachable.
@@ -40,9 +41,11 @@ pub fn is_known_dead(
 /// The latest evidence that the source is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastSign {
-    /// A broker has responded during this stop. A restarting load balancer rejects connections for
-    /// seconds, and a stop cannot be undone, so such a source gets the full timeout.
+    /// A source broker has responded during this stop. If the source then rejects connections, the
+    /// cause may be a load balancer that restarts, which takes seconds. A stop cannot be undone, so
+    /// such a source gets the long `RECORDS` timeout.
     DuringStop,
+    /// The source has not responded during this stop, but was not known to be down before it.
     BeforeStop,
     /// The source [is known to be down](is_known_dead), so its downtime before the stop counts too.
     KnownDead,
@@ -51,9 +54,11 @@ pub enum LastSign {
 /// How long the source has been unresponsive, after a request for the partition got no response.
 #[derive(Clone, Copy, Debug)]
 pub struct Silence {
-    /// The partition's leader rejects connections, and no other broker may accept one.
+    /// The partition's leader rejects connections, and there is no other broker that might accept
+    /// one.
     pub refused: bool,
-    /// Time since the source last responded for the partition, at most since the stop began.
+    /// Time since the source last responded for the partition, or since the stop began if that is
+    /// shorter.
     pub partition: Duration,
     /// Time since any source broker responded; `None` if it is not known yet.
     pub cluster: Option<Duration>,
@@ -62,8 +67,9 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// True if a stop must continue without a source that has not responded to it. One dead broker
-    /// is not enough, because its partitions get a new leader.
+    /// True if the source counts as down, for a stop that has had no response from it yet. One dead
+    /// broker is not enough, because its partitions get a new leader. So either no broker responds,
+    /// or the partition has waited for the whole `RECORDS` timeout.
     pub fn is_gone(&self) -> bool {
         let is_cluster_gone = self.cluster.is_some_and(|unresponsive_for| {
             unresponsive_for.min(self.partition) > self.silence_limit()

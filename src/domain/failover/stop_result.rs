@@ -2,6 +2,7 @@
 //! mirroring. It combines what each partition's *owner* (the process that mirrored it) reported
 //! with a final read of the source's log.
 //!
+//! The *copy* is the partition on the destination, and its *original* is the one on the source.
 //! Records are *decided* if they are below the last stable offset, and so not held back by an open
 //! transaction.
 
@@ -13,14 +14,15 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition};
 use crate::state_topic::values::TopicValue;
 
-/// The maximum number of partitions in one result. They fill a quarter of a broker's default batch
-/// size limit.
+/// The maximum number of partitions in one `StopResult`, which is stored as one record of the state
+/// topic. That many fill a quarter of a broker's default batch size limit.
 const STORED_PARTITIONS: usize = 4_000;
 
 /// The part of the source's log after the end of the copy, as read at the end of the stop.
 #[derive(Clone, Copy, Debug)]
 pub struct SourceTail {
-    /// The high watermark, or the first offset that the reverse mirror has written.
+    /// The source's high watermark. If mirroring in the opposite direction has begun, the first
+    /// offset that it has written to the source.
     pub end_offset: i64,
     pub records: Count,
     /// The records below [`StoppedPartition::decided_end`], if they were counted.
@@ -45,8 +47,8 @@ impl StoppedPartition {
         }
     }
 
-    /// A source partition that was never mirrored. `ending` is that of the topic's other
-    /// partitions.
+    /// The result for a source partition that was never mirrored, so that all its records are
+    /// missing. `ending` is that of the topic's other partitions.
     pub const fn without_copy(ending: Ending, last_stable_offset: i64) -> Self {
         Self {
             decided_end: Some(last_stable_offset),
@@ -55,16 +57,19 @@ impl StoppedPartition {
         }
     }
 
-    /// Narrows the owner's bounds by a later read of the source.
+    /// Refines the bounds of the missing records that the owner reported, using a later read of the
+    /// source.
     pub fn with_tail(self, tail: SourceTail) -> Self {
-        // A shorter log has since lost records, or a failback has removed them. It no longer shows
-        // the records that the stop left behind.
+        // The source's log is shorter than before: it has lost records, or a failback has removed
+        // them. It no longer shows the records that were not mirrored, so the owner's report
+        // stands.
         if tail.end_offset < self.source_end_offset.unwrap_or(self.end_offset) {
             return self;
         }
 
-        // Only the owner knows that the logs agree below the end of the copy. The read says nothing
-        // about these offsets.
+        // The read says nothing about the offsets below the end of the copy. So it gives an upper
+        // bound only if the copy is empty, or if the owner knew that the logs agree there, which it
+        // shows by reporting an upper bound itself.
         let is_prefix = self.most_records.is_some() || self.end_offset == 0;
         Self {
             source_end_offset: Some(tail.end_offset),
@@ -72,14 +77,15 @@ impl StoppedPartition {
             most_records: if is_prefix { tail.records.most } else { None },
             decided_records: tail.decided_records.unwrap_or(self.decided_records),
             open_transactions: self.open_transactions.max(tail.open_transactions),
-            // A source that is up may have received records during the stop.
+            // `age` says for how long before the stop writes may be missing. That does not apply to
+            // a source that is up, because it may have received records during the stop too.
             age: None,
             ..self
         }
     }
 
-    /// The same copy, if the source's leader did not respond at the end of the stop. Producers may
-    /// have continued to write there.
+    /// Adjusts the result for a source leader that did not respond at the end of the stop.
+    /// Producers may have continued to write there, so the loss has no upper bound.
     pub const fn with_unread_tail(self) -> Self {
         Self {
             source_end_offset: None,
@@ -89,7 +95,8 @@ impl StoppedPartition {
         }
     }
 
-    /// The same copy, if its original was deleted before the stop, which then leaves nothing behind.
+    /// Adjusts the result for an original that was deleted before the stop. The source then has no
+    /// records that the copy could be missing.
     pub const fn without_original(self) -> Self {
         Self {
             source_end_offset: Some(self.end_offset),
@@ -99,8 +106,10 @@ impl StoppedPartition {
         }
     }
 
-    /// A sort key: first the records that are known to be missing, then those that may be.
-    /// Unconfirmed offsets rank above both, so that a shortened list never leaves them out.
+    /// Returns a key that sorts partitions by their loss: first by the records that are known to be
+    /// missing, then by those that may be. A partition with `unconfirmed` offsets, where records
+    /// may have landed at the wrong offset, ranks above both, so that a shortened list never leaves
+    /// it out.
     pub fn loss_rank(&self) -> impl Ord + use<> {
         let known = self.least_records.max(self.decided_records);
         let possible = self.most_records.unwrap_or(i64::MAX);
@@ -117,7 +126,8 @@ impl StoppedPartition {
         self.loss_or(Unknown::SourceUnresponsive)
     }
 
-    /// `unread` is the reason if the end of the original is unknown.
+    /// Returns the loss of this partition. `unread` is the reason to give if the original's end
+    /// offset is unknown.
     fn loss_or(&self, unread: Unknown) -> Loss {
         let records = Count {
             least: self.least_records,
@@ -132,7 +142,8 @@ impl StoppedPartition {
         Loss::new(records, self.age, reason)
     }
 
-    /// `None` if nobody has read the end of the source's log, where such transactions would be.
+    /// Returns the number of transactions that were open on the source. `None` if none is known and
+    /// nobody has read the end of the source's log, where they would be.
     pub fn known_open_transactions(&self) -> Option<i32> {
         let is_read = self.source_end_offset.is_some() && self.ending != Ending::Uncopied;
         (is_read || self.open_transactions > 0).then_some(self.open_transactions)
@@ -154,7 +165,8 @@ impl StopNote {
 }
 
 impl StopResult {
-    /// Keeps only the worst partitions of a huge topic, so that its note fits into a record.
+    /// Keeps only the worst partitions of a huge topic, so that the result fits into one record of
+    /// the state topic.
     pub fn abridged(self) -> Self {
         let mut partitions = Vec::from_iter(self.partitions);
         partitions.sort_by_key(|(_, partition)| Reverse(partition.loss_rank()));
@@ -224,10 +236,13 @@ impl StopResult {
             .fold(0, i64::saturating_add)
     }
 
-    /// True if a failback has resolved a possible loss in which no record was known to be missing.
-    /// The reverse mirror has then compared both logs: either they were identical, or the
-    /// difference is in a rescue topic, which is reported separately. `record` is the stopped
-    /// topic, and `was_repaired` says that the reverse mirror removed records from the old source.
+    /// True if a failback has cleared up a possible loss, in which no record was known to be
+    /// missing. The reverse mirror has then compared both logs: either they were identical, or the
+    /// records that differed were saved to a rescue topic, which is reported separately.
+    ///
+    /// `record` is this mirror's state record of the stopped topic, and `pair_record` is that of
+    /// the reverse mirror. `was_repaired` says that the reverse mirror removed records from the old
+    /// source.
     pub fn is_settled_by(
         &self,
         record: &TopicValue,
@@ -246,7 +261,8 @@ impl StopResult {
 mod tests {
     use super::*;
 
-    /// The owner has copied 10 offsets, and knows that the source had decided 30.
+    /// The report of an owner that has copied 10 offsets, while the source's last stable offset was
+    /// 30.
     fn reported(ending: Ending, source_end_offset: Option<i64>) -> StoppedPartition {
         StoppedPartition {
             source_end_offset,
@@ -366,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn failback_resolves_an_unknown_loss_unless_it_discards_records() {
+    fn failback_clears_an_unknown_loss_unless_it_removes_records_without_saving_them() {
         let result = |least_records| StopResult {
             partitions: [(
                 0,

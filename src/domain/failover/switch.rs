@@ -10,8 +10,9 @@
 //!             ▲──────────┴───────────────────────┘ an end of the source has moved
 //! ```
 //!
-//! The proof is kept in memory. A new coordinator therefore goes back to `Quiet`, and sets the
-//! write fence again.
+//! The end offsets that prove the source quiet are kept only in memory. If another process takes
+//! over the switch, it therefore goes back to `Quiet`, and again sets the *write fence*, the ACLs
+//! that deny writes on the source.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,21 +21,22 @@ use super::source_liveness::SILENT;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::types::TopicPartition;
 
-/// How long transactions that are open at the check have to end, and the copy has to catch up.
+/// How long the `Check` step waits for the transactions that were open at its start to end, and for
+/// the destination to catch up.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
-/// Without a write fence, the source is quiet when no end has moved for this time.
+/// Without a write fence, the source counts as quiet when no end offset has moved for this time.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// The same with a write fence in place. A request that was authorized just before the ACL can
-/// still be appended.
+/// Replaces `QUIET` when a write fence is in place. A short wait is still needed, because a request
+/// that was authorized just before the ACLs took effect can still be appended.
 const SETTLE: Duration = Duration::from_millis(250);
 
-/// How long the processes that mirror the partitions have to record their end offsets. Older
-/// versions never do.
+/// How long the switch waits for the processes that mirror the partitions to write their end
+/// offsets to the state topic. Older versions never write them.
 const RECORDING_TIME: Duration = Duration::from_secs(5);
 
-/// The ends of one partition at both clusters, as a switch compares them. All are exclusive.
+/// The end offsets of one partition on both clusters, as a switch compares them. All are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SwitchEnds {
     /// The last stable offset of the source.
@@ -43,7 +45,8 @@ pub struct SwitchEnds {
     pub end: i64,
     /// The high watermark of the destination.
     pub copied: i64,
-    /// The end of the copy in the state topic; `None` if the partition has no history.
+    /// The offset up to which the partition was mirrored, according to the state topic; `None` if
+    /// the state topic has no such entry for the partition.
     pub recorded: Option<i64>,
 }
 
@@ -62,7 +65,7 @@ pub enum Event {
     /// The consumer offsets are in sync, and the source's transaction coordinators have no open
     /// transaction in the topics.
     OffsetsSynced,
-    /// Further topics have joined the switch.
+    /// More topics were added to the running switch.
     Added,
     /// A retriable error.
     Waiting(String),
@@ -75,7 +78,7 @@ pub enum Event {
 /// The next action of a switch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SwitchAction {
-    /// Read states and ends now.
+    /// Read the states and end offsets of the partitions now.
     Read,
     /// Read them after a pause.
     ReadLater,
@@ -85,28 +88,32 @@ pub enum SwitchAction {
     Fence,
     /// Sync the final consumer offsets.
     SyncOffsets,
-    /// Stop the topics: the copy has every record.
+    /// Stop mirroring the topics and make them writable: the destination has every record.
     Stop,
     GiveUp(String),
 }
 
-/// A switch before its stop. Times count from the start of the switch.
+/// The state of a switch until mirroring stops. Times count from the start of the switch.
 #[derive(Debug)]
 pub struct Progress {
-    /// The name of the source in reasons.
+    /// The name of the source cluster, for messages.
     source: String,
     step: SwitchStep,
+    /// The switch was requested with a write fence.
     fence: bool,
     timeout: Duration,
+    /// The write fence is in place for all topics of the switch.
     is_fenced: bool,
     baseline: Option<Baseline>,
+    /// The time of the last event other than `Event::Unresponsive`.
     heard_at: Duration,
-    /// The switch waits for the recorded ends of the copies until this time.
+    /// Until this time, the switch waits for the end offsets of the mirrored partitions to be
+    /// written to the state topic.
     awaits_recorded_ends_until: Option<Duration>,
     reason: Option<String>,
 }
 
-/// The ends that later ends are compared with.
+/// Earlier end offsets, with which later ones are compared.
 #[derive(Debug)]
 struct Baseline {
     known_since: Duration,
@@ -151,7 +158,8 @@ impl<'l> Laggards<'l> {
 }
 
 impl Progress {
-    /// Starts a switch, or resumes from the recorded step.
+    /// Starts a switch, or resumes one whose step is `recorded` in the state topic. It resumes no
+    /// later than at `Quiet`.
     pub fn new(recorded: SwitchStep, options: &SwitchOptions, source: &str, now: Duration) -> Self {
         Self {
             source: source.to_owned(),
@@ -204,12 +212,12 @@ impl Progress {
             Event::Read { asked_at, logs } if self.step == SwitchStep::Check => {
                 self.check(asked_at, &logs, now)
             }
-            // The fence is set only after the check, so that producers are not blocked for a switch
-            // that cannot complete. A switch that gives up removes the fence again.
+            // The write fence is set only after the `Check` step, so that producers are not blocked
+            // for a switch that cannot complete. A switch that gives up removes the fence again.
             Event::Read { .. } if self.fence && !self.is_fenced => SwitchAction::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
-            // The baseline of the check stays: if no end has moved since, the source has been quiet
-            // for all of that time.
+            // The baseline from the `Check` step is kept: if no end offset has moved since, the
+            // source has been quiet for all of that time.
             Event::Allowed => {
                 self.step = SwitchStep::Quiet;
                 if self.fence {
@@ -248,7 +256,7 @@ impl Progress {
         SwitchAction::ReadLater
     }
 
-    /// The first ends that were read become the baseline.
+    /// Returns the baseline. If there is none yet, `logs` becomes it.
     fn baseline(&mut self, logs: &Logs, now: Duration) -> &Baseline {
         self.baseline.get_or_insert_with(|| Baseline {
             known_since: now,
@@ -256,8 +264,9 @@ impl Progress {
         })
     }
 
-    /// A busy source always has young transactions and some lag. So only the records at the start
-    /// of the check count.
+    /// Runs the `Check` step, which gives up if a transaction stays open or the lag is too large. A
+    /// busy source always has young transactions and some lag, so only the records that existed at
+    /// the start of the check count.
     fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> SwitchAction {
         let baseline = self.baseline(logs, now);
         let is_late = asked_at.saturating_sub(baseline.known_since) >= CATCH_UP;
@@ -311,7 +320,8 @@ impl Progress {
             return SwitchAction::ReadLater;
         }
 
-        // The copy may end with the control record of an earlier stop.
+        // The destination may be one offset ahead, because truemirror may have appended a control
+        // record when it last stopped mirroring this partition.
         let differs =
             |ends: &SwitchEnds| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
         if let Some(unequal) = Laggards::find(&logs, |_, ends| differs(ends)) {
@@ -322,7 +332,8 @@ impl Progress {
         self.sync_offsets_or_stop(&logs, now)
     }
 
-    /// The partitions with these `names` have received records, so the quiet period starts again.
+    /// Starts the quiet period again, because the partitions with these `names` have received
+    /// records.
     fn restart_quiet(&mut self, names: &str, logs: Logs, now: Duration) -> SwitchAction {
         self.step = SwitchStep::Quiet;
         self.baseline = Some(Baseline {
@@ -342,8 +353,9 @@ impl Progress {
         ))
     }
 
-    /// The source is quiet, and the copy has every record. The stop follows only in `Compare`, when
-    /// the consumer offsets have been synced and no end offset has moved since.
+    /// Chooses the next action once the source is quiet and the destination has every record.
+    /// Mirroring stops only in the `Compare` step, when the consumer offsets have been synced and
+    /// no end offset has moved since.
     fn sync_offsets_or_stop(&mut self, logs: &Logs, now: Duration) -> SwitchAction {
         let is_unrecorded =
             |ends: &SwitchEnds| ends.recorded.is_some_and(|recorded| recorded < ends.end);
@@ -352,7 +364,7 @@ impl Progress {
             format!("the process that mirrors {names} has not recorded its end offset")
         });
         if unrecorded.is_some() && self.awaits_recorded_ends(now) {
-            // Groups can commit during the wait.
+            // Groups can commit offsets during this wait, so the switch goes back to syncing them.
             self.step = SwitchStep::Commits;
             self.reason = unrecorded;
             return SwitchAction::ReadLater;
@@ -370,12 +382,16 @@ impl Progress {
         SwitchAction::SyncOffsets
     }
 
-    /// A failback needs the end offset of each copy. If both the mirroring process and the source
-    /// fail during the stop, only the state topic has it. The wait begins after the first offset
-    /// sync, because most processes have recorded their end offsets by then.
+    /// True while the switch should wait for the mirrored end offsets to be written to the state
+    /// topic. A failback needs to know where each partition's copy ended. If both the mirroring
+    /// process and the source fail while mirroring stops, only the state topic can tell.
+    ///
+    /// The wait begins after the first consumer offset sync, because most processes have written
+    /// their end offsets by then.
     fn awaits_recorded_ends(&mut self, now: Duration) -> bool {
         if self.step == SwitchStep::Compare {
-            // This wait must not make the switch give up.
+            // The wait takes at most half of the remaining time, so that it cannot make the switch
+            // time out.
             let longest_wait = RECORDING_TIME.min(self.timeout.saturating_sub(now) / 2);
             self.awaits_recorded_ends_until
                 .get_or_insert(now + longest_wait);
@@ -404,7 +420,8 @@ mod tests {
         Progress::new(step, &options, "eu", Duration::ZERO)
     }
 
-    /// Reads the last stable offset, the log end and the end of the copy.
+    /// Passes the switch a read of the source's last stable offset, the source's log end offset and
+    /// the destination's high watermark.
     fn read(progress: &mut Progress, at: u64, ends: [i64; 3]) -> SwitchAction {
         read_recorded(progress, at, ends, None)
     }
@@ -430,7 +447,7 @@ mod tests {
         matches!(task, SwitchAction::GiveUp(reason) if reason.contains(words))
     }
 
-    /// A fenced switch that has synced the consumer offsets at end offset 10.
+    /// A switch with a write fence that has synced the consumer offsets at end offset 10.
     fn at_compare() -> Progress {
         let mut switch = progress(Quiet, true);
         assert_eq!(read(&mut switch, 0, [10; 3]), SwitchAction::Fence);
@@ -459,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_counts_toward_the_quiet_period_if_no_end_offset_moved() {
+    fn the_initial_lag_check_counts_as_time_without_writes_if_no_end_offset_moved() {
         for (at, end, task) in [
             (2_999, 10, SwitchAction::ReadLater),
             (3_000, 10, SwitchAction::SyncOffsets),
@@ -493,13 +510,14 @@ mod tests {
     fn a_switch_completes_only_when_end_offsets_match_and_have_not_moved() {
         for (ends, task, step) in [
             ([10, 10, 10], SwitchAction::Stop, Compare),
-            // The control record of an earlier stop.
+            // The extra offset is a control record from an earlier stop of mirroring.
             ([10, 10, 11], SwitchAction::Stop, Compare),
             ([10, 10, 12], SwitchAction::ReadLater, Records),
             ([10, 10, 9], SwitchAction::ReadLater, Records),
             // A record that only the leader has.
             ([10, 11, 10], SwitchAction::ReadLater, Quiet),
-            // A late record or a marker, already copied: groups may have read it.
+            // A late record or a transaction marker that is already mirrored. Groups may have read
+            // it since their offsets were synced.
             ([11, 11, 11], SwitchAction::ReadLater, Quiet),
             ([9, 10, 10], SwitchAction::ReadLater, Quiet),
         ] {
@@ -510,13 +528,14 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_waits_a_limited_time_for_end_offsets_to_be_recorded() {
-        // The time of the first comparison, and of the second with its recorded end.
+    fn a_switch_waits_a_limited_time_for_end_offsets_to_reach_the_state_topic() {
+        // The times of the first and second comparison, the end offset in the state topic at the
+        // second, and the expected action.
         for (first_at, at, recorded, task) in [
             (400, 500, 10, SwitchAction::Stop),
             (400, 5_399, 9, SwitchAction::ReadLater),
             (400, 5_400, 9, SwitchAction::Stop),
-            // The time limit is 60 s.
+            // The switch times out at 60 s, so it waits only half of the remaining 2 s.
             (58_000, 59_000, 9, SwitchAction::Stop),
         ] {
             let mut switch = at_compare();
@@ -533,7 +552,7 @@ mod tests {
     /// A change of the step is a write to the state topic, and removes the reason that the command
     /// shows.
     #[test]
-    fn waiting_for_recorded_end_offsets_does_not_change_the_step_or_reason() {
+    fn waiting_for_end_offsets_to_reach_the_state_topic_keeps_the_step_and_its_message() {
         let mut switch = at_compare();
         for at in [400, 450, 5_399] {
             let task = read_recorded(&mut switch, at, [10; 3], Some(9));
@@ -550,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn new_source_records_restart_the_wait_for_recorded_end_offsets() {
+    fn new_source_records_restart_the_wait_for_end_offsets_to_reach_the_state_topic() {
         let mut switch = at_compare();
         assert_eq!(
             read_recorded(&mut switch, 400, [10; 3], Some(9)),
@@ -572,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_fence_the_source_must_be_quiet_for_seconds() {
+    fn without_a_write_fence_a_switch_waits_for_3_seconds_without_source_writes() {
         let mut switch = progress(Compare, false);
         for (at, end) in [(0, 1), (2_000, 2), (4_999, 2)] {
             assert_eq!(read(&mut switch, at, [end; 3]), SwitchAction::ReadLater);
@@ -587,7 +606,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_fences_new_topics_and_syncs_offsets_again_after_an_error() {
+    fn a_switch_denies_writes_to_added_topics_and_syncs_offsets_again_after_an_error() {
         let mut switch = at_compare();
         switch.on(Event::Added, ms(400));
         assert_eq!(read(&mut switch, 500, [10; 3]), SwitchAction::Fence);
@@ -598,7 +617,7 @@ mod tests {
 
     /// Each change of step writes a state record, and hides the reason.
     #[test]
-    fn a_delayed_offset_sync_does_not_change_the_step_or_reason() {
+    fn a_delayed_consumer_offset_sync_keeps_the_switch_step_and_its_message() {
         let mut switch = at_compare();
         for at in [400, 500] {
             switch.on(Event::Waiting("open".into()), ms(at));
@@ -606,7 +625,7 @@ mod tests {
             assert_eq!(read(&mut switch, at, [10; 3]), SwitchAction::SyncOffsets);
             assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
         }
-        // The marker of the transaction.
+        // The open transaction has ended, and its marker has moved the source's end offset.
         assert_eq!(switch.on(Event::OffsetsSynced, ms(600)), SwitchAction::Read);
         assert_eq!(
             read(&mut switch, 600, [11, 11, 10]),

@@ -4,8 +4,8 @@
 //!
 //! A group of the same name may run on the original's cluster, and a carried offset could make it
 //! skip records. The state topic therefore always lists the carried offsets exactly. It never uses
-//! the wildcard of [`own_offsets`](super::own_offsets), so a busy group costs one state record per
-//! sync round.
+//! the wildcard of [`own_offsets`](super::own_offsets), which counts any offset as truemirror's. A
+//! group whose offsets keep changing therefore costs one state record per sync round.
 
 use std::ops::RangeInclusive;
 
@@ -27,12 +27,15 @@ pub enum CarryBlocker {
 pub struct CopyAndOriginal {
     pub copy: RangeInclusive<i64>,
     pub original: RangeInclusive<i64>,
-    /// The offset at which the copy began, if it was configured to start late; otherwise 0.
+    /// The offset at which mirroring began, if it was configured to skip the earlier records;
+    /// otherwise 0.
     pub first_copied: i64,
 }
 
 impl CopyAndOriginal {
-    /// The blocker that the offsets alone reveal. The original must be read after the copy.
+    /// Returns the blocker that these offset ranges reveal without a look at the records. The
+    /// original's range must be read after the copy's, or a copy that has grown in between would
+    /// seem to be longer.
     pub fn blocker(&self) -> Option<CarryBlocker> {
         if *self.original.start() < self.first_copied {
             Some(CarryBlocker::LateStart)
@@ -43,15 +46,17 @@ impl CopyAndOriginal {
         }
     }
 
-    /// The offset in the original for one committed in the copy. No group can have read past the
-    /// end of the copy, and an offset before the start of the original would cause a reset.
+    /// Returns the offset to commit in the original for one `committed` in the copy. It is clamped,
+    /// because no group can have read past the end of the copy, and an offset before the start of
+    /// the original would trigger `auto.offset.reset`.
     pub fn carried_offset(&self, committed: i64) -> i64 {
         committed.min(*self.copy.end()).max(*self.original.start())
     }
 }
 
-/// The names that the original of `copy` can have, the longest first. No record has the prefix of a
-/// mirror, but each prefix ends with a separator.
+/// Returns the names that the original of `copy` can have, the longest first. The state topic does
+/// not store which name prefix a mirror adds. But every prefix ends with `.`, `_` or `-`, so the
+/// original's name starts after one of these.
 pub fn original_names(copy: &str) -> impl Iterator<Item = &str> {
     let separators = copy.match_indices(['.', '_', '-']);
     separators
@@ -59,15 +64,16 @@ pub fn original_names(copy: &str) -> impl Iterator<Item = &str> {
         .filter(|name| !name.is_empty())
 }
 
-/// True if a client has committed an offset in any partition of the original. The group then runs
-/// there independently, and also decides where it starts in the other partitions.
+/// True if a client has committed an offset in any partition of the original, that is, an offset
+/// that the state record does not list as carried. The group then runs on that cluster
+/// independently, and also decides where it starts in the other partitions.
 pub fn has_client_offsets(record: &OwnCommits, at_original: &TopicOffsets) -> bool {
     let mut consumer_offsets = at_original.iter();
     consumer_offsets.any(|(partition, offset)| !record.has(*partition, *offset))
 }
 
-/// The state record to write before committing `consumer_offsets`. It lists these offsets, and the earlier
-/// carried offsets that the original still has.
+/// Returns the state record to write before committing `consumer_offsets`. It lists these offsets,
+/// and the earlier carried offsets that are still committed in the original.
 pub fn next_record(
     record: &OwnCommits,
     at_original: &TopicOffsets,
@@ -122,7 +128,7 @@ mod tests {
         assert!(!has_client_offsets(&record, &none));
         assert!(has_client_offsets(&record, &at(5)));
 
-        // However busy the group is, an offset committed by a client is recognized.
+        // However often the carried offset changes, an offset committed by a client is recognized.
         record = next_record(&record, &none, &at(10));
         for offset in 11..30 {
             record = next_record(&record, &at(offset - 1), &at(offset));

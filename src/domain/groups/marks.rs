@@ -4,22 +4,23 @@
 //!
 //! An application commits its input after its output was acknowledged. The output is therefore
 //! below the source's log end offsets as read after the commit, which we call the *marks* of that
-//! commit. If an offset is synced only once all copies have reached its marks, a failover repeats
-//! work but skips none.
+//! commit. If an offset is synced only once all mirrored partitions (*copies*) have reached its
+//! marks, a failover repeats work but skips none.
 //!
 //! The high watermarks would not do: a leader acknowledges `acks=1` at its log end, and its high
 //! watermark stands still while a replica is missing.
 //!
 //! truemirror does not know which topics a group writes to, so one lagging partition holds back the
-//! offsets of all groups. To bound the delay, a partition can be *released*: offsets then *pass*
-//! its marks, and its topic is reported to the operator until the copy has reached them.
+//! offsets of all groups. To bound the delay, a partition can be *released*: offsets are then
+//! synced without waiting for it, and are said to *pass* its marks. Its topic is reported to the
+//! operator until the copy has reached those marks.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::TopicPartition;
 
-/// The maximum number of marks per partition. A further one replaces the offset of the newest,
-/// which only makes the sync wait longer.
+/// The maximum number of marks per partition. Beyond that, the newest mark is moved up to the new
+/// log end offset instead, which only makes the sync wait longer.
 const MOST_MARKS: usize = 128;
 
 /// The marks that the copies of one mirror have not reached. `T` is a point in time.
@@ -33,11 +34,14 @@ pub struct Marks<T> {
 struct Behind<T> {
     /// The oldest comes first.
     marks: VecDeque<Mark<T>>,
-    /// The partition is in its initial copy, or is not being mirrored.
+    /// The sync does not wait for this partition, because it is in its initial copy, or is not
+    /// being mirrored.
     is_exempt: bool,
-    /// The partition holds nothing back until it has reached the marks up to this time.
+    /// The sync does not wait for this partition until its copy has reached all marks whose
+    /// `read_at` is at or before this time.
     released_until: Option<T>,
-    /// Synced offsets have passed the marks up to this time.
+    /// Consumer offsets were synced without waiting for the marks whose `read_at` is at or before
+    /// this time.
     passed_until: Option<T>,
 }
 
@@ -45,8 +49,8 @@ struct Behind<T> {
 struct Mark<T> {
     /// When the consumer offsets for this mark were read.
     read_at: T,
-    /// `None` until the source has responded. A later log end offset works too, because it is not
-    /// lower.
+    /// The source's log end offset; `None` until the source has responded. It may be read much
+    /// later than the consumer offsets, because a later log end offset is not lower.
     offset: Option<i64>,
 }
 
@@ -78,7 +82,7 @@ impl<T: Copy + Ord> Marks<T> {
         self.behind.keys()
     }
 
-    /// The partitions whose log end must be read.
+    /// The partitions whose log end offset must still be read from the source.
     pub fn unread(&self) -> impl Iterator<Item = &TopicPartition> {
         let partitions = self.behind.iter();
         partitions
@@ -86,8 +90,8 @@ impl<T: Copy + Ord> Marks<T> {
             .map(|(name, _)| name)
     }
 
-    /// The partitions that hold back consumer offsets, each with the time when the oldest were
-    /// read.
+    /// Returns the partitions that hold back consumer offsets, each with the time when the oldest
+    /// of those offsets were read.
     pub fn holders(&self) -> impl Iterator<Item = (&TopicPartition, T)> {
         let partitions = self.behind.iter();
         partitions
@@ -103,13 +107,15 @@ impl<T: Copy + Ord> Marks<T> {
             .map(|(name, _)| name)
     }
 
-    /// New consumer offsets were read at `read_at`, so the partition needs another mark.
+    /// Adds a mark for consumer offsets that were read at `read_at`. Its offset is set later by
+    /// `set_log_end`.
     pub fn expect(&mut self, name: &TopicPartition, read_at: T) {
         self.with_new_mark(name, read_at);
     }
 
-    /// An earlier process has passed unknown marks of the partition. None of them lies above the
-    /// next log end.
+    /// Called when an earlier process has synced offsets without waiting for this partition. Its
+    /// marks are unknown, but none lies above the next log end offset that is read. So one new
+    /// mark, which counts as already passed, stands in for them.
     pub fn expect_passed(&mut self, name: &TopicPartition, now: T) {
         let behind = self.with_new_mark(name, now);
         behind.released_until = Some(now);
@@ -135,18 +141,19 @@ impl<T: Copy + Ord> Marks<T> {
         behind
     }
 
-    /// Takes a log end of the source that was requested after the last expected mark.
+    /// Sets the offset of the marks that have none yet. `log_end` must have been requested from the
+    /// source after the last mark was added.
     pub fn set_log_end(&mut self, name: &TopicPartition, log_end: i64) {
         let marks = self.behind.get_mut(name).map(|behind| &mut behind.marks);
         for mark in marks.into_iter().flatten() {
-            // A source that has lost its tail ends below its earlier marks, which no copy can
-            // reach then.
+            // If the source's log was truncated, it ends below its earlier marks. No copy could
+            // reach these, so they are lowered.
             let offset = mark.offset.unwrap_or(log_end);
             mark.offset = Some(offset.min(log_end));
         }
     }
 
-    /// The copy of the partition has all offsets below `end`.
+    /// Drops the marks that the copy has reached, now that it has all offsets below `end`.
     pub fn set_copy_end(&mut self, name: &TopicPartition, end: i64) {
         let Some(behind) = self.behind.get_mut(name) else {
             return;
@@ -162,8 +169,8 @@ impl<T: Copy + Ord> Marks<T> {
         }
     }
 
-    /// The partition is in its initial copy, or is not being mirrored. It holds nothing back, and a
-    /// repair may replace its log, so its log end offset is read again later.
+    /// Stops waiting for a partition that is in its initial copy, or is not being mirrored. Its log
+    /// may be replaced to repair a divergence, so its log end offset is read again later.
     pub fn set_exempt(&mut self, name: &TopicPartition) {
         if let Some(behind) = self.behind.get_mut(name) {
             behind.is_exempt = true;
@@ -174,7 +181,7 @@ impl<T: Copy + Ord> Marks<T> {
 
     /// Releases the exempt partitions, and those whose oldest mark is overdue. Returns the read
     /// time of the oldest consumer offsets that must still wait. The caller may sync all earlier
-    /// ones, once it has recorded the [passed](Self::passed) partitions.
+    /// ones, once it has written the [passed](Self::passed) partitions to the state topic.
     pub fn release(
         &mut self,
         now: T,
@@ -191,8 +198,8 @@ impl<T: Copy + Ord> Marks<T> {
         self.holders().map(|(_, read_at)| read_at).min()
     }
 
-    /// A synced offset has passed all marks, although their partitions still hold back other
-    /// offsets.
+    /// Called when an offset was synced without waiting for any mark. All marks count as passed,
+    /// but no partition is released, so other offsets still wait.
     pub fn pass_all(&mut self, now: T) {
         for behind in self.behind.values_mut() {
             behind.passed_until = Some(now);
@@ -218,8 +225,9 @@ mod tests {
         TopicPartition::new("invoices", 0)
     }
 
-    /// A sync round with new offsets. Returns the time of the oldest offsets that wait, and whether
-    /// the topic is reported. Without a `copy_end` the partition is exempt.
+    /// Simulates a sync round with new consumer offsets. Returns the read time of the oldest
+    /// offsets that wait, and whether the topic is reported. Without a `copy_end` the partition is
+    /// exempt.
     fn round(
         marks: &mut Marks<u32>,
         now: u32,
@@ -295,7 +303,7 @@ mod tests {
 
         /// Each step has a pause, new records, copied records, and a chance of a fault.
         #[test]
-        fn a_synced_offset_has_its_output_mirrored_or_the_topic_is_reported(
+        fn a_consumer_offset_is_synced_after_earlier_records_are_mirrored_or_the_topic_is_reported(
             steps in prop::collection::vec((0..3_u32, 0..9_i64, 0..8_i64, 0..40_u8), 1..400),
         ) {
             let mut marks = Marks::default();

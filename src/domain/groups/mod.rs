@@ -25,7 +25,7 @@ pub enum GroupKind {
     Other,
 }
 
-/// The kind by the fields of ListGroups. Brokers before 3.8 leave out `group_type`.
+/// Classifies a group by the fields of ListGroups. Brokers before 3.8 leave out `group_type`.
 pub fn group_kind(protocol_type: &str, group_type: &str) -> GroupKind {
     let has_type = |name: &str| group_type.eq_ignore_ascii_case(name);
     let is_classic = group_type.is_empty() || has_type("classic");
@@ -70,8 +70,9 @@ pub fn offset_verdict(
 ) -> OffsetVerdict {
     let offset = source.min(*log.end()).max(*log.start());
 
-    // A higher offset is kept only if a client has read up to it. An offset that we committed
-    // follows a reset on the source, and no client can have read past the end of the log.
+    // A higher offset on the destination is kept only if a client has read up to it. That is not
+    // the case if truemirror committed it, so it moves back when the group is reset on the source.
+    // Nor is it the case past the end of the log, where no client can have read.
     let is_of_client = |committed: i64| committed <= *log.end() && own_commit != Some(committed);
     match destination {
         Some(committed) if committed == offset => OffsetVerdict::Equal,
@@ -83,8 +84,9 @@ pub fn offset_verdict(
     }
 }
 
-/// The changes of a group's configs at the destination. Of the keys that the source does not have,
-/// only `copied` keys are removed: truemirror has set them, so a config of an operator stays.
+/// Returns the changes to make to a group's configs on the destination. A key that the source does
+/// not have is removed only if it is in `copied`, the keys that truemirror has set. So a config
+/// that an operator has set stays.
 pub fn config_changes(
     source: &Values,
     destination: &Values,
@@ -101,9 +103,12 @@ pub fn config_changes(
     to_set.chain(to_remove).collect()
 }
 
-/// True if a switch or failover must move a synced group to the `start` of a log. With a lower
-/// offset on the `destination`, or none, its consumers would apply `auto.offset.reset`. If the
-/// final offsets `are_synced`, a group without an offset has none on the source either.
+/// True if a switch or failover must set a synced group's offset to the `start` of the
+/// destination's log. With a lower offset on the `destination`, or none, its consumers would apply
+/// `auto.offset.reset`.
+///
+/// `are_synced` says that the final offset sync has succeeded. A group without an offset then has
+/// none on the source either, and is left alone.
 pub fn needs_reset_to_start(destination: Option<i64>, start: i64, are_synced: bool) -> bool {
     destination.map_or(!are_synced, |offset| offset < start)
 }

@@ -1,12 +1,12 @@
 //! Tracks which of a group's offsets on the destination were committed by truemirror rather than by
 //! a client. The offset sync may move its own offsets backward, but not those of a client.
 //!
-//! Each offset is recorded in the state topic before it is committed, so that it is recognized
-//! after a restart. Doing that for every offset of a *busy* group would flood the state topic. Such
-//! a group gets a wildcard record instead, which says that every offset in its partitions is
-//! truemirror's, until the group goes idle or a client commits. A process that starts from a
-//! wildcard record can mistake a client's offset for its own. The group then reprocesses records,
-//! but skips none.
+//! Each offset is written to a *state record* in the state topic before it is committed, so that it
+//! is recognized after a restart. Doing that for every offset of a *busy* group would flood the
+//! state topic. Such a group gets a wildcard state record instead, which says that every offset in
+//! its partitions is truemirror's, until the group goes idle or a client commits. A process that
+//! starts from a wildcard can mistake a client's offset for its own. The group then reprocesses
+//! records, but skips none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub type TopicOffsets = BTreeMap<i32, i64>;
 /// The committed offsets of one group in one destination topic, as this process knows them.
 #[derive(Clone, Debug)]
 pub struct OwnOffsetTracker {
-    /// The record in the state topic.
+    /// The group's state record, if it has one.
     record: Option<OwnCommits>,
     /// The partition and offset of what we committed last, and of the requests in flight.
     own_offsets: BTreeSet<(i32, i64)>,
@@ -35,7 +35,8 @@ pub struct OwnOffsetTracker {
 }
 
 impl OwnOffsetTracker {
-    /// Starts from the record, and from the offsets that the destination has.
+    /// Starts tracking. Of the offsets that the destination has, those that the state record covers
+    /// count as truemirror's.
     pub fn new(record: Option<&OwnCommits>, at_destination: &TopicOffsets, now: Duration) -> Self {
         let own_offsets = at_destination
             .iter()
@@ -54,12 +55,13 @@ impl OwnOffsetTracker {
         }
     }
 
-    /// The record that the state topic must have. With another record the tracker is out of date.
+    /// Returns the state record that this tracker assumes. If the state topic has a different one,
+    /// the tracker is out of date.
     pub fn record(&self) -> Option<&OwnCommits> {
         self.record.as_ref()
     }
 
-    /// Makes the next record name the exact offsets, even if the group is busy.
+    /// Makes the next state record list the exact offsets, even if the group is busy.
     pub const fn settle(&mut self) {
         self.changes = 0;
     }
@@ -69,9 +71,9 @@ impl OwnOffsetTracker {
         self.own_offsets.contains(&(partition, offset))
     }
 
-    /// Takes the offsets that the destination has, and the offsets that truemirror is about to
-    /// commit. Returns the record that must be written before the commit, if the present record
-    /// does not cover it.
+    /// Prepares a commit. Takes the offsets that the destination has, and the offsets that
+    /// truemirror is about to commit. Returns the state record that must be written before the
+    /// commit, if the present one does not cover it.
     pub fn intend(
         &mut self,
         at_destination: &TopicOffsets,
@@ -127,7 +129,7 @@ impl OwnOffsetTracker {
     }
 }
 
-/// The entries that claim every offset of their partition.
+/// Returns the entries that count every offset of their partition as truemirror's.
 fn wildcards(record: &OwnCommits) -> impl Iterator<Item = &(i32, i64)> {
     let offsets = record.offsets.iter();
     offsets.filter(|(_, offset)| *offset == ANY_OFFSET)
@@ -159,7 +161,7 @@ mod tests {
             }
         }
 
-        /// Writes the record of a round, but does not commit.
+        /// Writes the state record for a sync round, but does not commit the offset.
         fn intend(&mut self, commit: Option<i64>) {
             self.now += Duration::from_secs(10);
             let consumer_offsets = commit.map(|offset| (0, offset)).into_iter().collect();
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_group_writes_only_four_state_records_despite_restarts() {
+    fn a_group_with_constantly_changing_offsets_writes_only_four_state_records_despite_restarts() {
         let mut group = Group::new();
         for offset in 0..10_000 {
             group.commit(offset);
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_offset_is_recognized_after_a_restart_unless_the_group_was_busy() {
+    fn a_client_commit_is_recognized_after_a_restart_unless_the_synced_offsets_changed_often() {
         for (consumer_offsets, rests, is_ours) in
             [(3, false, false), (4, false, true), (4, true, false)]
         {
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_offset_seen_before_a_restart_is_still_recognized() {
+    fn a_client_commit_seen_before_a_restart_is_not_mistaken_for_truemirrors_afterwards() {
         let mut group = Group::new();
         (0..10).for_each(|offset| group.commit(offset));
         group.here.insert(0, 80);
@@ -225,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn our_own_offsets_are_recognized_after_a_crash_at_any_step(steps in prop::collection::vec((0..5, 0_i64..9), 0..40)) {
+        fn offsets_committed_by_truemirror_are_recognized_after_a_crash_at_any_step(steps in prop::collection::vec((0..5, 0_i64..9), 0..40)) {
             let mut group = Group::new();
             group.commit(0);
             for (step, offset) in steps {

@@ -2,23 +2,28 @@
 //! and recreated it.
 //!
 //! Kafka deletes a topic's consumer offsets along with the topic. So before the deletion, the
-//! offset at which each group should resume (its *goal*) is saved in the group's state record, both
-//! as its limit and as the highest offset that truemirror committed. The new topic starts out
-//! empty, and an offset past its end would cause a reset. The committed offset therefore follows
-//! the end of the copy until it reaches the goal.
+//! offset at which each group should resume (its *goal*) is saved in the group's state record,
+//! `OwnCommits`. That has `limits`, the offsets to which the group must be rewound, and `offsets`,
+//! those that truemirror committed. A goal is stored in both: a limit is a goal if it is also the
+//! partition's highest entry in `offsets`.
+//!
+//! The new topic starts out empty, and an offset past its end would trigger `auto.offset.reset`.
+//! The committed offset therefore follows the end of the new topic, as mirroring refills it, until
+//! it reaches the goal.
 
 use std::ops::RangeInclusive;
 
 use crate::state_topic::group_records::{OffsetsByPartition, OwnCommits};
 
-/// The offset at which a group resumes. The records from `cut` on are replaced by those of the
-/// source, which has none before `source_start`.
+/// Returns the offset at which a group resumes. The repair replaces the records from offset `cut`
+/// on with those of the source, which has none before `source_start`.
 pub fn offset_after_repair(committed: i64, cut: i64, source_start: i64) -> i64 {
     committed.min(cut).max(source_start)
 }
 
-/// The state record of a group whose topic is about to be deleted. An `earlier` limit that the
-/// group has not reached yet still applies.
+/// Returns the state record that saves the goals of a group whose topic is about to be deleted.
+/// Goals in the `earlier` state record that were not restored yet are kept, and no new goal exceeds
+/// an earlier limit.
 pub fn record_before_deletion(earlier: &OwnCommits, goals: &OffsetsByPartition) -> OwnCommits {
     let earlier_goals = earlier.limits.keys().filter_map(|partition| {
         let goal = recorded_goal(earlier, *partition)?;
@@ -36,8 +41,9 @@ pub fn record_before_deletion(earlier: &OwnCommits, goals: &OffsetsByPartition) 
     }
 }
 
-/// The limit of a partition, if the group has read up to it. After a truncation, the record also
-/// has the offset past the limit, which the group still has.
+/// Returns the goal that the state record stores for a partition: its limit, if that is also its
+/// highest offset. A truncation sets limits too, but deletes no consumer offsets. The state record
+/// then lists the group's committed offset past the limit, so there is no goal.
 fn recorded_goal(record: &OwnCommits, partition: i32) -> Option<i64> {
     let limit = record.limits.get(&partition)?;
     let mut of_partition = record.offsets.range((partition, 0)..=(partition, i64::MAX));
@@ -45,16 +51,17 @@ fn recorded_goal(record: &OwnCommits, partition: i32) -> Option<i64> {
     (highest == limit).then_some(*limit)
 }
 
-/// The offset that a group lost with its topic, and that has not been restored yet. `None` if a
-/// client has committed in the new topic, because it then continues on its own.
+/// Returns the offset that a group lost when its topic was deleted, if it has not been restored
+/// yet. `current` is the group's offset in the new topic. If a client has committed that, the
+/// result is `None`, because the group then continues on its own.
 pub fn lost_offset(record: &OwnCommits, partition: i32, current: Option<i64>) -> Option<i64> {
     let goal = recorded_goal(record, partition)?;
     let is_on_the_way = |offset| offset < goal && record.offsets.contains(&(partition, offset));
     current.is_none_or(is_on_the_way).then_some(goal)
 }
 
-/// The next offset to commit toward a [lost offset](lost_offset). Adds it to the `record`, which
-/// must be written before the commit.
+/// Returns the next offset to commit on the way to a [lost offset](lost_offset), and adds it to the
+/// state record, which must be written before the commit.
 pub fn step_towards(
     goal: i64,
     record: &mut OwnCommits,
@@ -78,21 +85,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_resumes_at_its_offset_unless_the_repair_removed_those_records() {
+    fn a_group_resumes_at_its_offset_unless_repairing_a_divergence_removed_those_records() {
         for (committed, wanted) in [(70, 70), (150, 100), (10, 20)] {
             assert_eq!(offset_after_repair(committed, 100, 20), wanted);
         }
     }
 
     #[test]
-    fn an_offset_lost_in_a_recreation_is_restored_as_the_topic_refills() {
+    fn a_consumer_offset_lost_by_recreating_a_topic_is_restored_as_the_topic_refills() {
         let mut record = record_before_deletion(&OwnCommits::default(), &[(0, 70)].into());
         let mut current = None;
         for (log, wanted) in [(0..=0, 0), (0..=30, 30), (40..=50, 50), (40..=200, 70)] {
             let goal = lost_offset(&record, 0, current).unwrap();
             let offset = step_towards(goal, &mut record, 0, current, &log);
             assert_eq!(offset, wanted);
-            // The process can die between the record and the commit.
+            // The process can die after writing the state record and before committing the offset.
             assert_eq!(lost_offset(&record, 0, current), Some(70));
             assert!(record.has(0, offset) && record.offsets.len() <= 3);
             current = Some(offset);
@@ -113,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_leaves_no_offsets_to_restore() {
+    fn truncating_a_topic_leaves_no_consumer_offsets_to_restore() {
         let mut record = OwnCommits::inherited([(0, 150), (1, 30)], &[(0, 100)].into());
         record.limits.extend([(1, 100), (2, 100)]);
         for (partition, current) in [(0, None), (0, Some(50)), (1, Some(30)), (2, None)] {
@@ -122,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_repair_keeps_the_offsets_that_are_not_restored_yet() {
+    fn recreating_a_topic_again_keeps_the_consumer_offsets_that_are_not_restored_yet() {
         let first = record_before_deletion(&OwnCommits::default(), &[(0, 70), (1, 40)].into());
         let second = record_before_deletion(&first, &[(0, 200), (2, 5)].into());
         assert_eq!(second.limits, [(0, 70), (1, 40), (2, 5)].into());

@@ -1,16 +1,17 @@
 //! Decides where a share group (KIP-932) can resume in a mirrored partition, and how many records
-//! that it has already finished will be delivered again.
+//! that it has already *finished*, and should not get again, will be delivered again.
 //!
 //! A broker stores a start offset, and the number of finished records after it. It stores both
 //! before it moves the start offset past these records, so while the group is idle, the start
 //! offset trails by the last acknowledgement. Only a start offset can be set on another cluster.
 //!
-//! The number shows in the lag. The coordinator reads the stored state, then the high watermark,
-//! and reports `high watermark - start offset - finished records`
+//! The number of finished records can be derived from the lag. The group coordinator reads the
+//! stored state, then the high watermark, and reports
+//! `high watermark - start offset - finished records`
 //! (`GroupCoordinatorService.computeShareGroupLagAndBuildResponse`). Records of open transactions
 //! count in the lag until the group has finished them.
 
-/// One response of the coordinator about a partition of a share group.
+/// One response of the group coordinator about a partition of a share group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareState {
     pub start_offset: i64,
@@ -19,7 +20,8 @@ pub struct ShareState {
     pub lag: Option<i64>,
 }
 
-/// Three facts about a partition of a share group, which were read in this order.
+/// A share group's state in a partition, the partition's high watermark, and the state again, read
+/// in this order.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareReading {
     /// `None` if the group had no start offset yet.
@@ -38,18 +40,20 @@ pub struct FinishedRange {
 /// How far a share group has progressed in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareProgress {
-    /// The start offset for a copy. The group has finished all records before it.
+    /// The start offset to set on the destination. The group has finished all records before it.
     pub position: i64,
     /// The maximum number of finished records at or after `position`. `None` without a high
     /// watermark.
     pub most_repeats: Option<i64>,
-    /// The next reading needs this range, because a lag above 0 does not say which records are
+    /// The range that is known to be finished, to be passed to the next call of `progress`. If new
+    /// records have raised the lag above 0 by then, the lag alone does not say which records are
     /// finished.
     pub finished: Option<FinishedRange>,
 }
 
 impl ShareReading {
-    /// `earlier` is the finished range of the last reading.
+    /// Works out how far the group has progressed. `earlier` is the finished range of the previous
+    /// reading.
     pub fn progress(&self, earlier: Option<FinishedRange>) -> ShareProgress {
         let earlier = earlier.filter(|range| self.is_state_of(*range));
         let finished = self.range_without_lag().or(earlier);
@@ -70,9 +74,10 @@ impl ShareReading {
         }
     }
 
-    /// A lag of 0 proves that the group has finished all records below the coordinator's high
-    /// watermark. The high watermark of this reading is older, so no record that has arrived in
-    /// between lies below it, and the group skips none.
+    /// Returns the finished range if the lag is 0. That lag proves that the group has finished all
+    /// records below the high watermark that the group coordinator saw. The range ends at our high
+    /// watermark, which was read earlier and so is not higher. It therefore includes no record that
+    /// arrived in between, and the group skips none.
     fn range_without_lag(&self) -> Option<FinishedRange> {
         let ShareState { start_offset, lag } = self.after;
         let end = self.high_watermark?;
@@ -87,7 +92,9 @@ impl ShareReading {
             (state.start_offset == range.start_offset).then_some(end)
         };
 
-        // The coordinator's high watermark was not above ours at first, and not below it later.
+        // The group coordinator computed the `before` lag from a high watermark at or below ours,
+        // and the `after` lag from one at or above ours. Subtracting each lag from ours therefore
+        // gives an upper and a lower bound for the start offset plus the finished records.
         let most_end = self.before.and_then(implied_end);
         let least_end = implied_end(self.after);
         match (least_end, most_end) {
@@ -140,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_range_is_reused_until_the_share_group_state_changes() {
+    fn the_known_acknowledged_range_is_reused_until_the_share_group_state_changes() {
         // (case, start offset, [lag, high watermark, lag], position, most repeats)
         for (case, start_offset, facts, position, repeats) in [
             ("new records", 100, [50, 250, 50], 200, 0),

@@ -1,6 +1,6 @@
-//! Restricts the ACL sync during a migration in waves, so that the source cannot change the
-//! permissions of applications that have already moved to the destination. `job_steps` computes the
-//! changes that are filtered here.
+//! Restricts the ACL sync during a migration in which topics move in several waves, so that the
+//! source cannot change the permissions of applications that have already moved to the destination.
+//! `job_steps` computes the changes that are filtered here.
 //!
 //! An ACL on a group or transactional ID does not show which topics its application uses. While
 //! both clusters have active topics, the sync may therefore grant such an ACL, but never revokes
@@ -15,13 +15,15 @@ use crate::side::{BySide, Side};
 /// The topics that applications use on each cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ActiveTopics {
-    /// Includes topics for which `truemirror finish` has ended mirroring; their applications still
-    /// run.
+    /// The active topics of each cluster. Includes topics for which `truemirror finish` has ended
+    /// mirroring permanently, because their applications still run.
     pub by_side: BySide<BTreeSet<Arc<str>>>,
+    /// The topics that `truemirror finish` has ended, each with its active cluster.
     finished: BTreeMap<Arc<str>, Side>,
 }
 
-/// The applications that an ACL may belong to.
+/// The applications that an ACL may belong to: those still on the source, those that have moved to
+/// the destination, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Users {
     Staying,
@@ -41,8 +43,8 @@ impl ActiveTopics {
         Self { by_side, finished }
     }
 
-    /// Whether each cluster has an active topic that the ACL applies to. An ACL of another resource
-    /// counts for all topics.
+    /// Whether each cluster has an active topic that the ACL applies to. An ACL on a resource other
+    /// than a topic, such as a group, counts as applying to all topics.
     pub(crate) fn covered_by(&self, rule: &AclRule) -> BySide<bool> {
         let names_topics = rule.resource_type == ResourceType::Topic && !is_wildcard(rule);
         self.by_side.as_ref().map(|topics| {
@@ -55,7 +57,8 @@ impl ActiveTopics {
     }
 
     fn users(&self, rule: &AclRule) -> Users {
-        // A finished topic has no standby, whichever cluster is active.
+        // After `truemirror finish` the topic is no longer mirrored, so its ACLs are not synced
+        // either, whichever cluster is active.
         if names_one_topic(rule) && self.finished.contains_key(&rule.resource_name) {
             return Users::Moved;
         }
@@ -79,12 +82,14 @@ impl ActiveTopics {
         }
     }
 
-    /// Drops the changes that the source may no longer make. `copied` has the recorded ACLs.
+    /// Drops the changes that the source may no longer make. `copied` has the ACLs that the state
+    /// topic lists as copied by this mirror.
     pub(crate) fn restrict(&self, changes: &mut AclChanges, copied: &BTreeSet<AclRule>) {
         let is_staying = |rule: &AclRule| self.users(rule) == Users::Staying;
 
-        // A recorded ACL that does not exist would look revoked, so it is recorded only after its
-        // creation.
+        // `changes.own` has the ACLs to list in the state topic before they are created. Where an
+        // application may have moved, a listed ACL that does not exist counts as revoked on the
+        // destination, and is never created. So such an ACL is listed only after its creation.
         changes
             .own
             .retain(|rule| is_staying(rule) || !changes.create.contains(rule));
@@ -94,7 +99,7 @@ impl ActiveTopics {
         changes.remove.retain(is_staying);
     }
 
-    /// The revocations on the source that are not synced, although they may be meant for an
+    /// Returns the revocations on the source that are not synced, although they may be meant for an
     /// application that has not moved.
     pub fn withheld<'a>(
         &self,
@@ -206,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revocation_on_the_destination_is_not_undone() {
+    fn an_acl_revoked_on_the_destination_is_recreated_only_for_unmoved_topics() {
         assert_eq!(
             names(&changes(&rules(), &BTreeSet::new(), &rules()).create),
             ["pay", "payments"]

@@ -12,16 +12,20 @@
 pub struct LateOffset {
     pub on_old: i64,
     pub on_new: Option<i64>,
-    /// truemirror has committed `on_new`, at the switch or later.
+    /// `on_new` was committed by truemirror, at the switch or later, and not by a client.
     pub is_copy: bool,
 }
 
 /// Why a group's progress is not carried over in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeftOut {
+    /// The topic was not moved by a planned switch, or its mirroring has been ended permanently.
     NotSwitched,
+    /// The group has active members on the new cluster.
     HasMembers,
+    /// The group's offset on the new cluster may have been committed by a client.
     Changed,
+    /// The logs are not known to be identical up to the group's offset.
     LogsDiffer,
 }
 
@@ -34,6 +38,7 @@ pub struct CarryFacts {
     pub equal_end: i64,
 }
 
+/// The offset to commit on the new cluster, if any, and why it falls short of the old cluster's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Carry {
     pub commit: Option<i64>,
@@ -63,7 +68,8 @@ impl LateOffset {
         }
     }
 
-    /// A missing offset has not changed: Kafka expires the copied offsets after a week.
+    /// Returns why the offset must not be carried over. A missing offset on the new cluster does
+    /// not count as changed by a client, because Kafka expires the synced offsets after a week.
     fn blocker(self, facts: CarryFacts) -> Option<LeftOut> {
         if !facts.is_switched {
             Some(LeftOut::NotSwitched)
@@ -76,7 +82,7 @@ impl LateOffset {
 }
 
 impl LeftOut {
-    /// "There" is the new cluster.
+    /// Returns the reason as text for a message, in which "there" is the new cluster.
     pub const fn in_words(self) -> &'static str {
         match self {
             Self::NotSwitched => {
@@ -105,7 +111,7 @@ mod tests {
     };
 
     #[test]
-    fn a_late_group_offset_replaces_a_synced_or_expired_offset() {
+    fn progress_on_the_old_cluster_after_a_switch_replaces_a_synced_or_expired_offset() {
         let expired = LateOffset {
             on_new: None,
             is_copy: false,
@@ -124,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_group_offset_is_never_moved_backward() {
+    fn a_lower_offset_on_the_old_cluster_never_rewinds_a_group_on_the_new_cluster() {
         assert_eq!(
             LateOffset {
                 on_old: 300,
@@ -136,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_group_offset_is_capped_where_the_logs_may_differ() {
+    fn an_offset_from_the_old_cluster_is_capped_where_the_logs_may_differ() {
         for (equal_end, commit) in [(400, Some(400)), (385, None), (0, None)] {
             let left_out = Some(LeftOut::LogsDiffer);
 
@@ -148,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_group_offset_that_is_not_synced_has_a_reason() {
+    fn an_offset_from_the_old_cluster_that_is_not_synced_comes_with_a_reason() {
         for (offset, facts, cause) in [
             (
                 LateOffset {

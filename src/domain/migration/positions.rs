@@ -8,14 +8,16 @@ use crate::state_topic::group_records::OffsetsByPartition;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupPosition {
     pub reads_on: Side,
-    /// The offsets up to the log ends on the active cluster; `None` if they are unknown.
+    /// The group's total lag, measured against the log end offsets on the active cluster; `None` if
+    /// these are unknown.
     pub lag: Option<i64>,
     /// How far its offsets on the other cluster are behind; `None` if one is missing there.
     pub behind: Option<i64>,
 }
 
 impl GroupPosition {
-    /// `log_ends` are those on the `active` cluster of the topic.
+    /// Works out the position from the group's offsets and members on both clusters. `log_ends` are
+    /// the log end offsets on the `active` cluster of the topic.
     pub fn of(
         offsets: &BySide<OffsetsByPartition>,
         has_members: BySide<bool>,
@@ -60,7 +62,8 @@ fn total(distances: impl Iterator<Item = Option<i64>>) -> Option<i64> {
 mod tests {
     use super::*;
 
-    /// The topic is active on the destination, and its log ends at 500.
+    /// Returns the position of a group without members and with these offsets. The topic is active
+    /// on the destination, and its log ends at 500.
     fn idle_group(source: i64, destination: Option<i64>) -> GroupPosition {
         let offsets = BySide {
             source: Some(source),
@@ -88,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_offset_is_not_in_sync() {
+    fn a_group_without_an_offset_on_the_other_cluster_is_not_reported_as_in_sync() {
         assert_eq!(idle_group(0, None).behind, None);
     }
 }

@@ -42,7 +42,8 @@ pub fn topic_sets(topics: &Names, groups: &BTreeMap<Arc<str>, Names>) -> Vec<Nam
     sets
 }
 
-/// Adds each internal topic of Kafka Streams to the group with the name of its `application.id`.
+/// Returns the topics of each group, including the internal topics of the Kafka Streams application
+/// whose `application.id` is the group's name.
 fn topics_by_application(
     topics: &Names,
     groups: &BTreeMap<Arc<str>, Names>,
@@ -52,7 +53,8 @@ fn topics_by_application(
         .filter(|name| application_of(name) == Some(Application::Streams));
     let mut by_application = groups.clone();
 
-    // The group of an application that has not run for a week has expired.
+    // If an application has not run for a week, its group has expired. Its `application.id` is then
+    // recovered from the topic names that Kafka Streams generated.
     for topic in internal.clone() {
         if let Some((id, _)) = GENERATED_NAMES
             .iter()
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changelog_belongs_to_the_longest_application_id() {
+    fn a_streams_changelog_topic_belongs_to_the_longest_matching_application_id() {
         let groups = [("shop", "a"), ("shop-stats", "b")];
 
         assert_eq!(
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn internal_topics_stay_together_after_their_group_has_expired() {
+    fn the_internal_topics_of_a_streams_app_stay_together_after_its_group_has_expired() {
         let topics = "app-KSTREAM-MAP-01-repartition app-sums-changelog";
 
         assert_eq!(sets(topics, &[]), [topics]);

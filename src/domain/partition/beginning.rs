@@ -6,8 +6,8 @@
 use super::{Logs, State, TimePoint};
 use crate::state_topic::state::PartitionState;
 
-/// A prefix is removed in steps of this many offsets, which take 6 MB. Brokers free only whole
-/// segments, so smaller steps would not help.
+/// While a long prefix is being filled, its placeholders are removed in steps of this many offsets,
+/// which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
 
 /// The offsets below a source's log start offset. They are filled, and then removed.
@@ -21,19 +21,19 @@ pub struct Prefix<T> {
     pub end_offset: i64,
 }
 
-/// The next append after a comparison of both logs.
+/// What a partition appends first, once the source and destination logs have been compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beginning {
-    /// The next record.
+    /// The next record of the source; nothing has to be filled before it.
     Record,
-    /// A prefix of this many offsets.
+    /// Placeholders for a prefix.
     Prefix {
         /// The number of offsets to fill.
         offsets: i64,
         /// The first offset of the source's log.
         end_offset: i64,
     },
-    /// Offsets up to this one, exclusive, which the source has removed.
+    /// Placeholders for a gap, which reaches up to `end_offset`, exclusive.
     Gap {
         /// The first offset of the source's log.
         end_offset: i64,
@@ -52,8 +52,9 @@ impl<T: TimePoint> State<T> {
             return Beginning::Record;
         };
 
-        // The offsets below the source's log start are a prefix if the copy has all of them, or if
-        // no consumer can miss them.
+        // The offsets below the source's log start are a prefix if the destination already has all
+        // of them, or if it has no record that a consumer could have read, so that nobody misses
+        // them.
         let is_prefix = match self {
             Self::Aligning { unread, .. } => is_new && (*unread || cursor >= end_offset),
             _ => false,
@@ -72,8 +73,9 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// Like [`State::beginning`], for a gap that the state topic says is filled like a prefix. No
-    /// group reads the records before it.
+    /// Like [`State::beginning`], for a gap that is handled the same way as a prefix: it is filled
+    /// with placeholders, and then everything up to its end is deleted. The state topic says when
+    /// this was chosen, which happens only if no group reads the records before the gap.
     #[doc(hidden)]
     pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
         let mut state = self.clone();
@@ -83,15 +85,15 @@ impl<T: TimePoint> State<T> {
         state.beginning(cursor, logs, true)
     }
 
-    /// The offset at which the destination's log should start by now, if it starts lower.
-    /// `recorded` is the state in the state topic.
+    /// Returns the offset to which the destination's log start should be advanced now, if any.
+    /// `recorded` is the partition's state in the state topic.
     pub fn wanted_start(&self, logs: &Logs, recorded: PartitionState) -> Option<i64> {
         let start = logs.destination_start?;
         let replicated = logs.destination_high_watermark?;
 
         let new_start = match self {
             // The source's log begins at the end of the prefix, so the source has none of the
-            // offsets that go.
+            // offsets that are deleted here.
             Self::Aligning {
                 prefix: Some(prefix),
                 ..
@@ -100,12 +102,14 @@ impl<T: TimePoint> State<T> {
                 _ if replicated.saturating_sub(start) >= TRIM_EVERY => replicated,
                 _ => return None,
             },
-            // The source has removed the records below its start, so the copy follows. Never above
-            // the high watermark: offsets that are not copied yet would count as removed.
+            // The source has removed the records below its log start offset, so the destination
+            // does the same. It never goes above its own high watermark, because offsets that are
+            // not copied yet would then count as removed.
             Self::Copying { .. } if recorded == PartitionState::Mirroring => {
                 logs.source_start?.min(replicated)
             }
-            // The log has nothing but the fillers of a prefix, which consumers should not see.
+            // Mirroring is stopping, and the log has nothing but the placeholders of a prefix,
+            // which consumers should not see.
             Self::Stopping {
                 only_prefix: true, ..
             } => replicated,
@@ -144,8 +148,8 @@ mod tests {
             end_offset,
         };
         let gap = |end_offset| Beginning::Gap { end_offset };
-        // The state, whether the partition is new, the cursor, the starts of both logs, and what
-        // comes next.
+        // The state, whether the partition is new, the offset up to which the logs agree, the
+        // starts of both logs, and what comes next.
         for (current, is_new, cursor, source, destination, next) in [
             (aligning(true, None), true, 0, 0, 0, Beginning::Record),
             (aligning(true, None), true, 0, 50, 0, prefix(50, 50)),
@@ -177,12 +181,13 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_recorded_as_a_prefix_is_filled_until_its_fillers_are_deleted() {
+    fn expired_offsets_filled_with_empty_records_are_deleted_before_mirroring_resumes() {
         let prefix = |offsets| Beginning::Prefix {
             offsets,
             end_offset: 50,
         };
-        // The cursor, the start of the destination's log, and what comes next.
+        // The offset up to which the logs agree, the start of the destination's log, and what comes
+        // next.
         for (cursor, start, next) in [
             (20, 0, prefix(30)),
             (20, 20, prefix(30)),

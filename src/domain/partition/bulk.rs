@@ -2,8 +2,8 @@
 //! offsets that compaction has emptied (*holes*) are filled with large batches of placeholder
 //! records (*fillers*) instead of one control record each. The segment is then rolled, and the
 //! destination's log cleaner removes the fillers. `Bulk::next` picks the next task from the
-//! recorded [`FillStage`], and the caller runs it. A *stop* makes the topic writable in a switch or
-//! failover.
+//! [`FillStage`] in the state topic, and the caller runs it. A *stop* ends mirroring and makes the
+//! topic writable in a switch or failover. It can come at any stage.
 //!
 //! ```text
 //! None ─────► Filling    after the first response of the source, if a bulk fill is worthwhile
@@ -17,7 +17,8 @@
 //! `min.compaction.lag.ms` does not delay their cleaning.
 //!
 //! The stage in the state topic is the source of truth. Everything here is discarded when the
-//! partition restarts, and rebuilt from that stage.
+//! partition restarts, and rebuilt from that stage. That topic also has the partition's state,
+//! which is LOG_TRUNCATION during a bulk fill and MIRRORING after it.
 
 use std::ops::{Range, Sub};
 use std::time::Duration;
@@ -30,22 +31,25 @@ use crate::fill::{FillStage, progress};
 use crate::reasons::{Code, Reason};
 use crate::types::BrokerId;
 
-/// The pause between two requests for the configs. It is shorter than a tick.
+/// The pause between two reads of the destination topic's configs. It is shorter than the interval
+/// of the caller's periodic timer.
 const OBSERVE_PAUSE: Duration = Duration::from_millis(250);
 
-/// The pause after a check without a response.
+/// The pause before a `BulkTask::Check` that got no response is repeated.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// If checks get no response for this long, the bulk fill is blocked.
+/// If `BulkTask::Check` gets no response for this long, control records fill the holes instead.
 const CHECK_LIMIT: Duration = Duration::from_secs(60);
 
 /// After this many rejected batches, control records fill the remaining holes.
 const REFUSALS: u32 = 3;
 
-/// The closing append waits this long for a replica that is not in sync, which outlasts the restart
-/// of its broker. A replica that misses this append keeps its fillers until the next record.
+/// The append that rolls the segment waits this long for a replica that is not in sync, which
+/// outlasts a restart of its broker. A replica that misses this append keeps its fillers until the
+/// next record.
 const REPLICA_LIMIT: Duration = Duration::from_secs(120);
-/// A stop waits less, because clients wait for it.
+/// Replaces `REPLICA_LIMIT` during a stop. It is shorter, because clients are waiting for the
+/// topic.
 const REPLICA_LIMIT_OF_STOP: Duration = Duration::from_secs(30);
 
 /// With `segment.ms=1`, a broker rolls a segment for a batch whose timestamp is this much later
@@ -68,7 +72,8 @@ pub enum Checked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     pub horizon: i64,
-    /// The last offset of the source is reserved for the closing append.
+    /// The end of the source's log. The batch that reaches it is never admitted, so that one is
+    /// left to roll the segment.
     pub source_end: i64,
 }
 
@@ -78,11 +83,12 @@ impl Bounds {
     }
 }
 
-/// The entries of the queue that may be appended now.
+/// Which entries of the partition's queue, batches and holes, may be appended now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gate {
     /// All entries, with control records for holes.
     Open,
+    /// No entry.
     Shut,
     /// Batches within these bounds, with fillers for the holes before them.
     Bulk(Bounds),
@@ -92,12 +98,13 @@ pub enum Gate {
     },
 }
 
-/// The work of a partition, as far as it matters to a bulk fill.
+/// What a partition is doing, as far as it matters to a bulk fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionWork {
     Other,
-    /// It copies records, and the state topic has LOG_TRUNCATION.
+    /// It copies records, and its state in the state topic is still LOG_TRUNCATION.
     Copies,
+    /// A stop is in progress.
     Stops,
 }
 
@@ -109,26 +116,30 @@ pub struct BulkInputs<'a, T> {
     pub now_ms: i64,
     pub work: PartitionWork,
     pub stage: FillStage,
-    /// This process has the lease, and no write of the partition's state is waiting or in flight.
+    /// This process still owns the partition, and no write of the partition's state is waiting or
+    /// in flight.
     pub may_write: bool,
-    /// The method is `"append"`.
+    /// `mirror.fill.method` is `"append"`, the only method with bulk fills.
     pub is_allowed: bool,
     /// The holes ahead are worth a bulk fill.
     pub is_worthwhile: bool,
-    /// The destination topic is still the mirrored topic.
+    /// The destination topic has not been replaced by another topic of the same name.
     pub is_same_topic: bool,
     /// The start of the destination's log, or a lower offset.
     pub start: i64,
-    /// The end of the acknowledged offsets, if the append machine knows where the log ends.
+    /// The end of the offsets that the destination has acknowledged; `None` until it is known where
+    /// its log ends.
     pub copied: Option<i64>,
     /// No response of the destination is awaited.
     pub is_drained: bool,
+    /// The destination has replicated everything that was appended.
     pub is_replicated: bool,
     /// The end of the log, once a stop has written its control record or the destination has
     /// rejected it.
     pub stopped_end: Option<i64>,
     /// The source's last stable offset.
     pub source_end: Option<i64>,
+    /// The partition's queue has a batch or a hole.
     pub has_entries: bool,
     /// The first batch in the queue, even if a hole precedes it.
     pub next_batch: Option<Span>,
@@ -141,22 +152,23 @@ pub struct BulkInputs<'a, T> {
 /// The next task of a bulk fill.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BulkTask {
-    /// A response or the next tick is awaited.
+    /// Do nothing until a response arrives or the caller's periodic timer fires.
     Wait,
     /// Find the horizon, or the reason why a bulk fill is impossible.
     Check,
-    /// Find out whether the brokers show the configs of this stage.
+    /// Find out whether the brokers have applied the topic configs that this stage needs.
     Observe(FillStage),
     /// Find the first filler of these replicas.
     Scan(Vec<(BrokerId, Range<i64>)>),
     /// Let the stop write another control record.
     FenceAgain,
+    /// Write this stage to the state topic.
     Write(FillStage),
-    /// Write MIRRORING, without a stage.
+    /// Write MIRRORING to the state topic, and clear the stage.
     Mirror,
 }
 
-/// The offsets of a fill.
+/// The range of offsets that a bulk fill covers, with its horizon and start time.
 #[derive(Clone, Copy, Debug)]
 struct FillGoal<T> {
     first_offset: i64,
@@ -166,7 +178,7 @@ struct FillGoal<T> {
     since: T,
 }
 
-/// The check or the observation of a stage.
+/// The state of the request for a `BulkTask::Check` or `BulkTask::Observe`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Request<T> {
     Due,
@@ -177,11 +189,12 @@ enum Request<T> {
 /// The bulk fill of one partition. `T` is a point in time.
 #[derive(Debug)]
 pub struct Bulk<T> {
-    /// The partition copies under LOG_TRUNCATION.
+    /// The partition may need a bulk fill, so it copies records while its state is still
+    /// LOG_TRUNCATION.
     is_wanted: bool,
-    /// Why control records fill the holes.
+    /// Why a bulk fill is impossible or has ended early, so that control records fill the holes.
     blocker: Option<String>,
-    /// Most partitions have none.
+    /// The progress of the running bulk fill. It is boxed, because most partitions have none.
     run: Option<Box<StageProgress<T>>>,
 }
 
@@ -193,14 +206,16 @@ struct StageProgress<T> {
     gate: Gate,
     /// The partition proceeds to MIRRORING without any more bulk filling.
     is_declined: bool,
+    /// The number of times that the destination has rejected a batch of fillers.
     refusals: u32,
     goal: Option<FillGoal<T>>,
     copied: i64,
     request: Request<T>,
     /// Why the last request failed.
     error: Option<BulkRequestError>,
-    /// The brokers show the configs of the stage.
+    /// The brokers have applied the topic configs that the stage needs.
     is_confirmed: bool,
+    /// The topic's `min.compaction.lag.ms` is above 0.
     has_compaction_lag: bool,
     /// A replica that is not in sync, and since when the partition has such a replica.
     absent: Option<(BrokerId, T)>,
@@ -227,8 +242,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
     }
 
-    /// Discards the fill. The next start restores it from the recorded stage. The blocker is kept,
-    /// because it explains why control records are used.
+    /// Discards the in-memory state of the bulk fill. The next start restores it from the stage in
+    /// the state topic. The blocker is kept, because it explains why control records are used.
     pub fn end(&mut self) {
         self.is_wanted = false;
         self.run = None;
@@ -264,7 +279,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         })
     }
 
-    /// True if a stop leaves the segments with fillers without a control record at their end.
+    /// True if a stop omits the control record after the last fillers, so that a segment may end
+    /// with a batch that the cleaner empties. See `lacks_last_record`.
     pub fn may_end_empty(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
             (run.work, run.stage) == (PartitionWork::Stops, FillStage::Filling)
@@ -301,7 +317,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
         let task = match (inputs.work, inputs.copied) {
             (PartitionWork::Stops, _) => run.stop(inputs),
-            // The recorded state was reset while the partition was copying.
+            // The stage in the state topic was reset while the partition was copying, so it
+            // continues without a bulk fill.
             _ if !self.is_wanted => {
                 run.gate = Gate::Open;
                 BulkTask::Mirror
@@ -351,8 +368,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         run.is_declined
     }
 
-    /// Handles the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show
-    /// the configs of the stage.
+    /// Handles the response to [`BulkTask::Observe`]. `lag_ms` has the topic's
+    /// `min.compaction.lag.ms`, or `None` if the brokers have not applied the configs of the stage
+    /// yet.
     pub fn observed(
         &mut self,
         stage: FillStage,
@@ -365,7 +383,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         }
     }
 
-    /// Handles the response to a scan. True if the replica has just become stuck.
+    /// Handles the response to a `BulkTask::Scan`. True if the log cleaner of this replica has just
+    /// been found to be stuck.
     pub fn scanned(
         &mut self,
         broker: BrokerId,
@@ -377,8 +396,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         scans.is_some_and(|scans| scans.scanned(broker, clean_below, is_cleaning_off, now))
     }
 
-    /// The destination has rejected a batch. The topic may be compacted again, so its config is
-    /// reread. True if this was the last attempt.
+    /// Called when the destination has rejected a batch. Compaction is turned off while fillers are
+    /// written, but it may have been turned on again, so the topic's config is reread. True if this
+    /// was the last attempt, and control records fill the remaining holes.
     pub fn refused(&mut self, message: &str) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
@@ -471,7 +491,9 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         }
     }
 
-    /// Forgets the facts of an earlier stage. A fill keeps the goal that was checked.
+    /// Updates the progress from the inputs. If the stage or the partition's work has changed,
+    /// forgets the facts of the earlier stage. The goal, with its horizon, is kept only for
+    /// `Filling`.
     fn follow(&mut self, inputs: &BulkInputs<'_, T>) {
         if (self.work, self.stage) != (inputs.work, inputs.stage) {
             let goal = if inputs.stage == FillStage::Filling {
@@ -517,17 +539,19 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         })
     }
 
-    /// A stop can come in the middle of a hole. kafka-go misreads a segment whose last batch the
-    /// cleaner has emptied, so a control record follows the fillers. With a compaction lag it is
-    /// omitted, because its timestamp would delay the cleaning of the segment.
+    /// True if a stop must write an extra control record after the fillers, before the segment is
+    /// rolled. A stop can come in the middle of a hole, and the kafka-go client misreads a segment
+    /// whose last batch the cleaner has emptied. With `min.compaction.lag.ms` the control record is
+    /// omitted, because its recent timestamp would delay the cleaning of the segment.
     fn lacks_last_record(&self) -> bool {
         self.stage == FillStage::Filling
             && !self.has_compaction_lag
             && self.closing_offset.is_none()
     }
 
-    /// Each replica rolls its segments independently. One that misses the config change only rolls
-    /// for a batch that is a minute later.
+    /// Asks whether the brokers have applied `segment.ms=1`, but first waits for out-of-sync
+    /// replicas. Each replica rolls its segments independently, and one that misses the config
+    /// change rolls only for a batch whose timestamp is a minute later.
     fn observe_closing(&mut self, now: T) -> BulkTask {
         if self.awaits_replica(now) && !self.is_confirmed {
             return BulkTask::Wait;
@@ -553,7 +577,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         }
     }
 
-    /// The goal, once the source has responded.
+    /// Returns the goal of the bulk fill, which is set at the first response of the source.
     fn goal(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> Option<FillGoal<T>> {
         if self.goal.is_none()
             && let Some(end_offset) = inputs.source_end
@@ -635,7 +659,8 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         }
 
         if inputs.may_write {
-            // Without a goal, the gate only lets the partition fetch.
+            // Until the bounds are known, the gate admits no batch, and only lets the partition
+            // fetch.
             let nothing = Bounds {
                 horizon: i64::MIN,
                 source_end: 0,
@@ -645,8 +670,9 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         BulkTask::Wait
     }
 
-    /// Appends one entry at a time until one has rolled the segment. A follower rolls only before a
-    /// whole fetch response, so it must have all fillers first.
+    /// Runs the `Closing` stage: appends one entry at a time until one has rolled the segment. It
+    /// first waits until the fillers are replicated, because a follower rolls only between fetch
+    /// responses, and would otherwise put fillers into the new segment.
     fn close(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let copied = self.copied;
         if !(inputs.is_drained && inputs.is_replicated) {
@@ -664,7 +690,8 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
             self.gate = Gate::Closing { offset: copied };
         }
 
-        // The config stays in effect for only a few seconds.
+        // `segment.ms=1` stays in effect for only a few seconds, so the config is checked again and
+        // again.
         self.observe_closing(inputs.now)
     }
 
@@ -678,7 +705,9 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
             return true;
         };
 
-        // A new owner knows only that its first batch and the current time are past the horizon.
+        // A process that took over the partition during `Closing` does not know the horizon. It
+        // knows only that its first batch and the current time are past it, and so waits for a
+        // batch that is later than one of these.
         let later = batch.max_timestamp.min(inputs.now_ms).saturating_add(1);
         batch.max_timestamp >= *self.rolling_time.get_or_insert(later)
     }
@@ -704,8 +733,8 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         }
     }
 
-    /// A stop does not need the source: its control record rolls the segment, even if an earlier
-    /// append failed to.
+    /// Returns the next task during a stop. It does not need another batch from the source: the
+    /// stop writes a control record, which rolls the segment even if an earlier append failed to.
     fn stop(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         match (self.stage, inputs.stopped_end) {
             // The fillers were deleted with the replaced topic, so nothing is left to clean.
@@ -795,7 +824,7 @@ mod tests {
     }
 
     #[test]
-    fn the_segment_roll_waits_for_an_out_of_sync_replica_and_a_stop_waits_less() {
+    fn the_segment_roll_waits_for_an_out_of_sync_replica_but_less_when_mirroring_stops() {
         for (work, limit) in [(PartitionWork::Copies, 120), (PartitionWork::Stops, 30)] {
             let without_follower = |seconds| Inputs {
                 now: at(seconds),
@@ -812,7 +841,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bulk_fill_goes_through_all_stages() {
+    fn compacted_offsets_are_filled_then_the_segment_is_rolled_and_the_cleaner_is_awaited() {
         let mut bulk = wanted();
         let first = inputs(FillStage::None, 0);
 
@@ -876,7 +905,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_owner_resumes_a_bulk_fill_from_the_recorded_stage() {
+    fn another_process_resumes_filling_compacted_offsets_from_the_stage_in_the_state_topic() {
         let with = |stage, copied, change: fn(&mut Inputs)| {
             let mut inputs = inputs(stage, copied);
             change(&mut inputs);
@@ -930,7 +959,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_bulk_fill_falls_back_to_control_records() {
+    fn control_records_fill_compacted_offsets_if_the_log_cleaner_cannot_be_relied_on() {
         let first = inputs(FillStage::None, 0);
         for (found, second, is_blocker) in [
             (
@@ -954,7 +983,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_rejected_batch_ends_the_bulk_fill() {
+    fn filling_offsets_with_placeholder_batches_ends_at_the_third_rejected_batch() {
         let mut bulk = filling(7_988);
         let at_second = |second| BulkInputs {
             now: at(second),
@@ -973,7 +1002,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_rolls_the_segment_and_waits_for_the_cleaner() {
+    fn stopping_mirroring_rolls_the_segment_and_waits_for_the_cleaner_to_remove_placeholders() {
         let stops = |stage, stopped_end, second| BulkInputs {
             now: at(second),
             work: PartitionWork::Stops,
@@ -1020,7 +1049,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bulk_fill_ends_at_its_timestamp_limit_and_then_rolls_the_segment() {
+    fn filling_with_placeholder_batches_ends_at_a_timestamp_limit_and_then_rolls_the_segment() {
         let mut bulk = filling(7_100);
         let at_batch = |stage, offset| BulkInputs {
             next_batch: batch(offset, offset + 1),
@@ -1041,7 +1070,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_stays_down_blocks_neither_mirroring_nor_a_stop() {
+    fn a_broker_that_stays_down_blocks_neither_copying_records_nor_stopping_mirroring() {
         for (work, limit, last, gate) in [
             (PartitionWork::Copies, 120, Wait, Gate::Open),
             (PartitionWork::Stops, 30, Write(FillStage::None), Gate::Shut),

@@ -6,7 +6,8 @@
 pub enum BulkRequestError {
     #[error("the partition has no leader")]
     NoLeader,
-    /// The task of the scan has panicked, or was cancelled.
+    /// The task that scans a replica for remaining placeholder records has panicked, or was
+    /// cancelled.
     #[error("the scan has ended without a result")]
     ScanEnded,
     /// The message of the Kafka client, whose error types this crate does not know.

@@ -1,6 +1,7 @@
 //! The events and effects of [`Lifecycle::on`](super::Lifecycle::on), the state machine of one
-//! mirrored partition. The process that owns the partition feeds it events, and carries out the
-//! effects.
+//! mirrored partition. The process that mirrors the partition (its *owner*) feeds it events, and
+//! carries out the effects. The `AppendMachine` is a separate state machine, which writes the
+//! batches to the destination.
 //!
 //! A *stop* makes the destination partition writable in a switch or failover: it copies the last
 //! records, and may write a *fence*, a control record that makes the broker reject late requests. A
@@ -29,15 +30,16 @@ pub enum Event<T> {
     /// The partition belongs to this process. The event comes again when its topic fails or
     /// recovers. `is_replaced` says that the destination topic has another id than before.
     Assigned { is_replaced: bool },
-    /// The group gives the partition to another process.
+    /// The partition is being reassigned to another truemirror process.
     Revoked,
     /// The state topic has a new desired state.
     Desired(Desired),
-    /// The state topic has a state that this process has not written.
+    /// A state that this process has not written was read from the state topic.
     Read,
     /// The state topic has accepted a write, so its effect may follow.
     Written,
-    /// Takes the next step from the recorded state to the desired state.
+    /// Asks for the next step from the state in the state topic toward the state that the operator
+    /// wants.
     Reconcile,
     /// The work on the partition has failed. `kind` is the label of the error in the metrics.
     Error {
@@ -47,20 +49,23 @@ pub enum Event<T> {
     },
     /// The timer of a retry has fired.
     RetryDue,
-    /// All epochs of the producer id are used.
+    /// All epochs of truemirror's producer id for this partition are used up.
     ProducerIdExhausted,
 
-    /// Both logs agree. `unread`: the destination has no record that a consumer could have read.
+    /// A comparison has found that the source and destination logs agree. `unread` says that the
+    /// destination has no record that a consumer could have read.
     Compared { unread: bool },
     /// The comparison of both logs has no result yet, and is tried again.
     Incomparable(Incomparable<T>),
     /// The append machine has found the end of the destination's log.
     Positioned,
-    /// The source has a record where the destination has the control record of a stop.
+    /// The source has a new record at the offset where an earlier stop wrote its control record on
+    /// the destination.
     SourceContinued,
     /// The prefix that must be filled before the first record.
     Prefix(Option<Prefix<T>>),
-    /// Begins to copy, if the logs agree and the topic's config overrides are applied.
+    /// Asks to begin copying, if the logs agree and the config overrides that a mirrored topic
+    /// needs are applied.
     Copy,
     /// The destination has all offsets below this offset.
     Acknowledged(i64),
@@ -72,13 +77,13 @@ pub enum Event<T> {
     Trim(Trim<T>),
     /// The destination's log starts at this offset now.
     Trimmed(i64),
-    /// The partition is no longer waiting for truemirror to lead it, and a real broker is its
-    /// leader. Its log may have grown.
+    /// truemirror no longer leads the partition as a temporary broker to skip offsets, or waits to
+    /// do so. A real broker is the leader, and the log may have grown.
     TakeoverEnded,
 
-    /// The partition awaits no response of the destination.
+    /// No request to the destination is in flight any more.
     Drained,
-    /// Takes the next step of a stop.
+    /// Asks for the next step of a stop.
     StopStep(StopInputs<T>),
     /// The source has reported its end offsets to a stop.
     SourceEnds(SourceEnds),
@@ -88,7 +93,8 @@ pub enum Event<T> {
     SourceUnresponsive,
     /// The stop continues without the last records.
     GiveUp(GiveUpReason),
-    /// The destination rejects the fence. Appends of a former owner can arrive until this time.
+    /// The destination has rejected the fence, so appends of a former owner can still arrive until
+    /// this time.
     FenceRefused { until: T },
 }
 
@@ -100,19 +106,23 @@ pub struct Now<'a, T> {
     pub name: &'a TopicPartition,
     pub retry: &'a RetryPolicy,
     pub on_divergence: OnDivergence,
-    /// The partition in the state topic.
+    /// The partition's entry in the state topic.
     pub recorded: &'a Recorded,
     pub machine: &'a AppendMachine,
-    /// How far the partition's topic is prepared; `None` if the mirror has no entry for it.
+    /// How far the destination topic is prepared for appends; `None` if the mirror has no entry for
+    /// the topic.
     pub topic: Option<&'a TopicEntry>,
     pub destination_topic_id: TopicId,
-    /// The recorded failure is about an earlier destination topic.
+    /// The failure in the state topic is about an earlier destination topic of the same name.
     pub is_failure_outdated: bool,
-    /// False while the mirror begins or ends.
+    /// Whether the partition may start mirroring. False while the mirror is starting up or shutting
+    /// down.
     pub may_start: bool,
-    /// The log may have fillers that consumers can see, or may soon get them.
+    /// The log has, or may soon get, placeholder records that consumers can see. They fill the
+    /// offsets that compaction has emptied, until the log cleaner removes them.
     pub fills_in_bulk: bool,
-    /// Converts the reasons that the state topic, [`Failure`] and `TopicGate` have as text.
+    /// Converts between a `Reason` and the text that the state topic, [`Failure`] and `TopicGate`
+    /// store.
     pub reasons: ReasonCodec,
 }
 
@@ -126,7 +136,7 @@ pub enum Effect<T> {
     EndWork,
     /// As [`Effect::EndWork`], and the new machine reads the end of the destination's log at once.
     Restart,
-    /// Stop fetching, sending and filling.
+    /// Cease fetching records, sending them and filling empty offsets.
     StandStill,
     /// Send [`Event::RetryDue`] at this time.
     RetryAt(T),
@@ -138,16 +148,17 @@ pub enum Effect<T> {
     Advance,
     /// Fetch the next records from the source.
     Fetch,
-    /// Append what the queue has.
+    /// Append the queued batches to the destination.
     Append,
-    /// Request the topic's config overrides.
+    /// Ask for the config overrides of a mirrored topic to be applied to the destination topic.
     HoldConfigs,
-    /// Tell the group that the partition is free, and forget it.
+    /// Tell the other truemirror processes that the partition is free, and forget it.
     Release,
 
-    /// A stop begins to copy the last records, and does not back off for other producers.
+    /// Begin to copy the last records for a stop. A lagging partition is normally throttled to
+    /// protect the latency of other producers, but now it is not.
     CatchUp,
-    /// Report that a stop leaves records at the source.
+    /// Report that a stop continues without records that only the source has.
     LeaveBehind(GiveUpReason),
     /// Read the ends of the source's log.
     ReadSourceEnds,
@@ -156,15 +167,16 @@ pub enum Effect<T> {
     CountMissing,
     /// Read the transactions of the source in this range.
     ReadUndecided(Range<i64>),
-    /// Drop the queue, and fetch again from the end of the copy. The source still has what the
-    /// queue had.
+    /// Drop the queued batches, and fetch again from the end of the destination's log. Nothing is
+    /// lost, because the source still has them.
     DropQueue,
-    /// Write the fence if a request can still land, or else check the end of the log.
+    /// Write the fence if a late request of truemirror could still be appended. Otherwise only
+    /// check where the log ends.
     Fence,
     /// Write STOPPED with the end of the destination's log.
     WriteStopped(i64),
 
-    /// For the log and the metrics.
+    /// Report a change in the log and the metrics.
     Report(Report<T>),
 }
 
@@ -197,9 +209,10 @@ pub struct FailureReport<T> {
     pub failure: Failure<T>,
     /// Failures in a row before this failure.
     pub attempt: u32,
-    /// The partition has failed for this reason already, or this failure is that of a retry.
+    /// The partition has already failed for the same reason, or this is a failed retry.
     pub is_repeated: bool,
-    /// The mirror's coordinator applies `on_divergence`, and reports it.
+    /// The logs have diverged, and the process that coordinates the mirror will repair that as
+    /// `on_divergence` says, and report it.
     pub is_repaired: bool,
 }
 
@@ -212,7 +225,7 @@ pub enum GiveUpReason {
     NeverMirroring,
     /// The source did not send the offsets after its last stable offset.
     Undecided,
-    /// The partition was PAUSED or FAILED before the stop, as this message says.
+    /// The partition was PAUSED or FAILED before the stop. The message has the details.
     Halted(String),
     /// An error or another state, as a message.
     Other(String),

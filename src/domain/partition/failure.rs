@@ -16,7 +16,7 @@ pub enum Cause {
         /// The first different offset.
         offset: i64,
     },
-    /// The whole topic cannot be mirrored. `sync` decides when it is tried again.
+    /// The whole topic cannot be mirrored. The periodic topic sync decides when it is tried again.
     Topic {
         /// An operator has to act.
         is_permanent: bool,
@@ -24,8 +24,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The cause when the two logs differ. `offset` is the first offset that differs, if recreating
-    /// the destination topic would help.
+    /// Returns the cause for a difference between the source and destination logs. `offset` is the
+    /// first offset that differs, and is given only if recreating the destination topic would help.
     pub fn of_difference(offset: Option<i64>) -> Self {
         offset.map_or(Self::Permanent, |offset| Self::Diverged { offset })
     }
@@ -47,8 +47,8 @@ pub struct Failure<T> {
     pub reason: String,
     /// How the failure ends.
     pub way_out: Recovery<T>,
-    /// The failure has been written to the state topic. If that shows a state other than FAILED,
-    /// that state is newer.
+    /// The failure has been written to the state topic. So if the state topic shows a state other
+    /// than FAILED, that state is newer than the failure.
     pub written: bool,
 }
 
@@ -57,9 +57,9 @@ pub struct Failure<T> {
 pub enum Recovery<T> {
     /// A retry at this time.
     Retry(T),
-    /// `truemirror recover`.
+    /// An operator runs `truemirror recover`.
     Operator,
-    /// The topic can be mirrored again.
+    /// The partition recovers when its whole topic can be mirrored again.
     Topic {
         /// An operator has to act first.
         is_permanent: bool,
@@ -78,8 +78,9 @@ impl<T: TimePoint> Recovery<T> {
         }
     }
 
-    /// The recovery from a failure of an earlier owner, who recorded this number of failures in a
-    /// row; -1 if an operator has to act.
+    /// The recovery from a failure that a process which mirrored the partition earlier has written
+    /// to the state topic. `attempts` is its number of failures in a row, or -1 if an operator has
+    /// to act.
     pub fn of_recorded(attempts: i16, policy: &RetryPolicy, now: T, jitter: f64) -> Self {
         match u32::try_from(attempts) {
             Ok(attempts) if !policy.exhausted(attempts) => {
@@ -144,7 +145,7 @@ mod tests {
             let found = Recovery::of_new(cause, attempts, &policy, seconds(100), 0.5);
             assert_eq!(found, way_out, "{cause:?} {attempts}");
         }
-        // The earlier owner has counted its attempts from 1.
+        // The count in the state topic includes the failure itself, so it starts at 1.
         for (attempts, way_out) in [
             (-1, Recovery::Operator),
             (0, retry(1)),

@@ -1,25 +1,28 @@
 //! When mirroring stops for a switch or failover, a delayed request of truemirror must not land
 //! among the applications' new records. This file decides whether one still could. Only then does
-//! the stop write a *fence*, a control record with a bumped producer epoch. The *owner* is the
-//! process that mirrors the partition.
+//! truemirror write a *fence*, a control record with a bumped producer epoch, which makes the
+//! broker reject such requests. The *owner* is the process that mirrors the partition.
 //!
-//! As long as the broker remembers our producer, it accepts a batch only at its own offset. So a
-//! late batch is harmless once the log has passed that offset. An earlier owner has sent only
-//! offsets that the source had when this owner took over the partition.
+//! truemirror numbers its batches so that, as long as the broker remembers our producer, the
+//! sequence check accepts a batch only at its intended offset. So a late batch is harmless once the
+//! log has passed that offset. An earlier owner has sent only offsets that the source had when this
+//! owner took over the partition.
 //!
-//! A former owner that is still running can fetch newer records. After its group membership (its
-//! *lease*) expires, it only continues its own sequence of appends, for [`LEASE_GRACE`]. One append
-//! by this owner ends that.
+//! The exception is a former owner that is still running, and so can fetch newer records. After its
+//! membership in the group of truemirror processes (its *lease*) expires, it only continues its own
+//! unbroken sequence of appends, and only for [`LEASE_GRACE`]. One append by the new owner breaks
+//! that sequence.
 
 use std::time::Duration;
 
 use super::stop::TimePoint;
 
-/// After the end of its lease, a process continues its own appends for this time. A group
-/// coordinator moves to another broker within it.
+/// After the end of its lease, a process continues its own appends for this time. That is long
+/// enough for Kafka's group coordinator to move to another broker.
 pub const LEASE_GRACE: Duration = Duration::from_secs(60);
 
-/// No request arrives later than this after it was abandoned. This includes [`LEASE_GRACE`].
+/// No request is assumed to reach the broker later than this after it was abandoned. This includes
+/// [`LEASE_GRACE`].
 const LATEST_ARRIVAL: Duration = Duration::from_secs(120);
 
 /// The requests for a partition that may still be in flight. `T` is a point in time.
@@ -41,16 +44,18 @@ pub struct LateRequests<T> {
     filler_lost_at: Option<T>,
 }
 
-/// The facts at the end of a stop.
+/// The facts about the destination partition after the last records were copied, before it becomes
+/// writable.
 #[derive(Clone, Copy, Debug)]
 pub struct LogAtStop<T> {
     pub now: T,
     /// The end of the destination's log.
     pub end: i64,
-    /// The broker checks the sequence of our producer's next batch, and does not forget the
-    /// producer soon.
+    /// The broker still remembers our producer, and will not expire it soon, so it checks the
+    /// sequence of our next batch.
     pub is_producer_known: bool,
-    /// When a process last dropped out of the group. It may be frozen or disconnected.
+    /// When a truemirror process last dropped out of the group. It may only be frozen or
+    /// disconnected, and still send requests.
     pub member_lost_at: Option<T>,
 }
 
@@ -79,13 +84,13 @@ impl<T: TimePoint> LateRequests<T> {
         self.source_end.get_or_insert(high_watermark);
     }
 
-    /// A request with the offsets below `end` is sent.
+    /// Called when a request with offsets up to `end`, exclusive, is sent.
     pub fn sent(&mut self, end: i64, now: T) {
         let highest = self.unacknowledged.map_or(end, |(sent, _)| sent.max(end));
         self.unacknowledged = Some((highest, now));
     }
 
-    /// The destination has acknowledged the offsets below `end`.
+    /// Called when the destination has acknowledged the offsets below `end`.
     pub fn acknowledged(&mut self, end: i64) {
         self.has_appended |= self.unacknowledged.is_some();
         self.unacknowledged.take_if(|(sent, _)| *sent <= end);
@@ -109,8 +114,8 @@ impl<T: TimePoint> LateRequests<T> {
             .is_some_and(|(sent, at)| log.end < sent && is_recent(Some(at)));
         let earlier_batch_fits = is_new_owner && self.source_end.is_none_or(|end| log.end < end);
 
-        // A broker accepts any sequence from a producer that it has expired, even a batch that this
-        // owner has resent.
+        // Once a broker has expired a producer, it accepts any sequence from it. So it would even
+        // append a late duplicate of a batch that this owner has already sent again.
         let may_have_sent_twice =
             (is_new_owner && self.has_appended) || is_recent(self.batch_lost_at);
         let repeated_batch_fits = !log.is_producer_known && may_have_sent_twice;
@@ -165,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_owner_needs_a_fence_only_for_its_own_unacknowledged_requests() {
+    fn the_first_process_to_mirror_a_partition_fences_only_its_own_unacknowledged_requests() {
         let table: [(&str, Story, bool); 9] = [
             ("a dead source", |_, _| {}, false),
             ("behind", |late, _| late.source_ends_at(50), false),
@@ -206,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_owner_needs_a_fence_while_the_previous_owners_requests_can_land() {
+    fn after_a_reassignment_an_epoch_bump_is_needed_while_the_old_process_may_still_append() {
         let table: [(&str, Story, bool); 9] = [
             ("a dead source", |_, _| {}, true),
             ("behind", |late, _| late.source_ends_at(11), true),

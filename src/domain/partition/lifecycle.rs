@@ -1,6 +1,7 @@
-//! The state machine of one mirrored partition, in the process that owns it. [`Lifecycle::on`]
-//! takes an event, changes the state and returns effects for the caller to carry out. No other code
-//! changes this state.
+//! The state machine of one mirrored partition, in the process that mirrors it (its *owner*).
+//! [`Lifecycle::on`] takes an event, changes the state and returns effects for the caller to carry
+//! out. No other code changes this state. `now.machine` is a separate state machine, which appends
+//! the batches to the destination.
 //!
 //! It moves the partition from the state *recorded* in the state topic towards the state that the
 //! operator *desires*: mirroring, paused or stopped. A *stop* copies the last records and makes the
@@ -22,18 +23,18 @@ use crate::state_topic::values::Divergence;
 
 use crate::topics::desired::TopicGate;
 
-/// The reason of a partition whose topic truemirror recreates because another partition of the
-/// topic differs.
+/// The failure message of a partition whose topic truemirror recreates, because another partition
+/// of the topic differs from the source.
 const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, \
                                     because another partition of the topic differs from the \
                                     source; truemirror then continues by itself";
 
-/// The same while truemirror removes the records that only the destination topic has.
+/// Like `WAITS_FOR_RECREATION`, for when truemirror truncates the topic instead.
 const WAITS_FOR_TRUNCATION: &str = "truemirror removes records that only the destination topic \
                                     has, because another partition of the topic differs from the \
                                     source; truemirror then continues by itself";
 
-/// Most events have no effect, and an empty `Vec` allocates nothing.
+/// The effects of one event. Most events have none, and an empty `Vec` allocates nothing.
 type Effects<T> = Vec<Effect<T>>;
 
 /// The state of a partition in the process that owns it. `T` is a point in time.
@@ -51,6 +52,7 @@ pub struct Lifecycle<T> {
 }
 
 impl<T> Now<'_, T> {
+    /// True if the config overrides of a mirrored topic are applied, so that appends may begin.
     fn is_held(&self) -> bool {
         self.topic
             .is_some_and(|topic| matches!(topic.gate, TopicGate::Held(_)))
@@ -138,7 +140,8 @@ impl<T: TimePoint> Lifecycle<T> {
                     self.differs_from = None;
                 }
             }
-            // Only a comparison shows whether both logs still agree.
+            // The source has a record where an earlier stop left a control record on the
+            // destination. Only a new comparison shows whether both logs still agree.
             (Event::SourceContinued, state) if state.copies() && now.machine.is_positioned() => {
                 return vec![self.renew(Effect::Restart)];
             }
@@ -171,7 +174,8 @@ impl<T: TimePoint> Lifecycle<T> {
                 return vec![Effect::Advance];
             }
             (Event::Undecided(undecided), State::Stopping { stop, .. }) => {
-                // The queue is fetched again, so that the open transactions count as aborted in it.
+                // The queued batches are dropped and fetched again, so that the transactions that
+                // are still open on the source are now treated as aborted.
                 *stop = Stop::catch_up(Goal::Undecided(undecided), now.time);
                 return vec![Effect::DropQueue, Effect::Fetch, Effect::Advance];
             }
@@ -193,7 +197,8 @@ impl<T: TimePoint> Lifecycle<T> {
         self.desired.unwrap_or_default().state == DesiredState::Mirroring
     }
 
-    /// Forgets the waits of the append machine that `effect` replaces.
+    /// Returns `effect`, which replaces the append machine. First forgets the comparison and the
+    /// DeleteRecords request that the old machine was waiting for.
     fn renew(&mut self, effect: Effect<T>) -> Effect<T> {
         self.state.set_incomparable(None);
         self.state.set_trim(Trim::Idle);
@@ -202,8 +207,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
     fn assigned(&mut self, is_replaced: bool, now: &Now<'_, T>) -> Effects<T> {
         if self.state.leaves() {
-            // The partition was reassigned to this process before its last responses arrived. It
-            // continues like a new partition.
+            // The partition was revoked, and then assigned to this process again before its last
+            // responses arrived. It continues like a new partition.
             self.state = State::Unknown;
             self.desired = None;
         }
@@ -224,8 +229,9 @@ impl<T: TimePoint> Lifecycle<T> {
         self.attempts = 0;
         if let Some(stop) = self.state.stop_mut() {
             stop.acknowledged(end);
-            // The report about the last records can come late, while the machine checks the log or
-            // writes the fence.
+            // The acknowledgement of the last records can come late, while the machine is still
+            // checking the end of the log or writing the stop's control record. So the check counts
+            // as done only if the machine is ready to write at `end`.
             if now.machine.cursor() == Some(end) {
                 stop.checked(end);
             }
@@ -238,8 +244,9 @@ impl<T: TimePoint> Lifecycle<T> {
         Vec::new()
     }
 
-    /// Copying begins once DeleteRecords has removed all fillers below the source's log start
-    /// offset.
+    /// Called when DeleteRecords has moved the destination's log start offset to `start`. Copying
+    /// begins once it has removed all the placeholder records that filled the offsets below the
+    /// source's log start offset.
     fn trimmed(&mut self, start: i64) -> Effects<T> {
         self.state.set_trim(Trim::Idle);
 
@@ -273,7 +280,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 self.state = State::Resting;
                 vec![Effect::EndWork, Effect::Report(Report::Resting)]
             }
-            // A write in flight comes first.
+            // A new state is written only if no other write is queued or in flight.
             (Next::Write(state), _) if is_settled => vec![write(state)],
             (Next::WriteFailure, State::Failed(failure)) if !self.is_recovered(now) => {
                 vec![Effect::Write(write_failed(&failure.reason, None))]
@@ -310,8 +317,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    /// Continues after a comparison: waits for the config overrides, writes MIRRORING, and then
-    /// copies.
+    /// Continues after both logs were found equal: waits until the config overrides of a mirrored
+    /// topic are applied, writes MIRRORING, and then copies records.
     fn copy(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         let Some(offset) = now.machine.cursor() else {
@@ -319,8 +326,9 @@ impl<T: TimePoint> Lifecycle<T> {
         };
 
         if !now.is_held() {
-            // This write tells the mirror's coordinator that the topic is a copy of the source's,
-            // so that it applies the config overrides.
+            // Writing the offset up to which the logs agree tells the process that coordinates the
+            // mirror that the topic is a copy of the source's. It then applies the config
+            // overrides.
             let adopt = (recorded.adopted_below < 0 && now.recorded.is_settled()).then(|| {
                 Effect::Write(PartitionWrite {
                     adopted_below: Some(offset),
@@ -334,7 +342,8 @@ impl<T: TimePoint> Lifecycle<T> {
             State::Aligning {
                 prefix: Some(_), ..
             } => vec![Effect::Append],
-            // No record may follow the empty records of a gap before a trim has removed them.
+            // Expired offsets were filled with empty records. No real record may follow them until
+            // DeleteRecords has removed them.
             State::Aligning { .. } if recorded.fill_stage == FillStage::Prefix => Vec::new(),
             State::Copying { .. } if recorded.fill_stage == FillStage::Prefix => {
                 self.state = State::aligning();
@@ -346,7 +355,8 @@ impl<T: TimePoint> Lifecycle<T> {
                 self.state = self.state.copying();
                 vec![Effect::Fetch, Effect::Append]
             }
-            // The owner forgets its comparison with this write, so it starts again.
+            // The write of LOG_TRUNCATION makes the owner forget the result of its comparison, so
+            // the partition starts over.
             State::Aligning { .. }
                 if now.fills_in_bulk && recorded.state == PartitionState::Failed =>
             {
@@ -368,8 +378,9 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    /// The partition starts again when the state topic has the new producer id, because later
-    /// comparisons of the logs must know it.
+    /// Moves on to the next producer id, because the current one has no epochs left. The partition
+    /// starts again only when the state topic has the new id, because later comparisons of the logs
+    /// must know it.
     fn take_next_producer_id(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let generation = now.recorded.value().producer_generation.saturating_add(1);
         self.state = State::Resting;
@@ -384,10 +395,11 @@ impl<T: TimePoint> Lifecycle<T> {
         ]
     }
 
-    /// After truemirror has led the partition itself, only a comparison shows what the log
-    /// contains.
+    /// Called after truemirror has briefly led the partition itself, as a broker, to skip offsets.
+    /// Only a new comparison shows what the log contains now.
     fn end_takeover(&mut self, now: &Now<'_, T>) -> Effects<T> {
-        // The response to the last request of a stop is dropped with the machine.
+        // Replacing the append machine drops the response to a stop's pending request to the
+        // source, so that request is retried.
         if let Some(stop) = self.state.stop_mut() {
             stop.source_was_silent(now.time);
         }
@@ -406,8 +418,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
     // ---- failures
 
-    /// True if `truemirror recover` was run after the topic failed. `sync` then checks the topic
-    /// again, and writing FAILED would undo the command.
+    /// True if `truemirror recover` was run after the topic failed. The periodic topic sync then
+    /// checks the topic again, and writing FAILED would undo the command.
     fn is_recovered(&self, now: &Now<'_, T>) -> bool {
         let partition = now.name.partition;
         let recorded = now.recorded.value();
@@ -417,7 +429,8 @@ impl<T: TimePoint> Lifecycle<T> {
                 .is_some_and(|topic| topic.is_recovered(partition, recorded))
     }
 
-    /// A partition whose desired state is not known yet is checked again as soon as it is.
+    /// Fails the partition because its whole topic cannot be mirrored. Does nothing while the
+    /// desired state is unknown: the partition is checked again as soon as it is known.
     fn fail_with_topic(
         &mut self,
         reason: &str,
@@ -464,8 +477,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
 
         match &self.state {
-            // The last steps of a stop need only the end of the destination's log. A failure here
-            // would keep the topic from its clients.
+            // The last steps of a stop need only the end of the destination's log, so the error is
+            // ignored. Failing the partition here would keep clients from writing to it.
             State::Stopping { stop, .. } if stop.is_last() => return Vec::new(),
             State::Stopping { .. } => {
                 return self.stop_after_error((now.reasons.encode)(&reason));
@@ -477,7 +490,8 @@ impl<T: TimePoint> Lifecycle<T> {
             _ => {}
         }
 
-        // Without ids, truemirror cannot tell a deleted topic from a new topic of the same name.
+        // Without topic ids, truemirror cannot tell a deleted topic from a new topic of the same
+        // name, so it does not repair a divergence automatically.
         let on_divergence = if destination_topic_id.is_zero() {
             OnDivergence::Fail
         } else {
@@ -495,8 +509,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
 
         let mut effects = vec![Effect::EndWork];
-        // A temporary failure of the topic is not written, because `sync` retries the topic in its
-        // next round.
+        // A temporary failure of the whole topic is not written to the state topic, because the
+        // topic sync retries the topic in its next round.
         let is_retried_by_sync = matches!(
             cause,
             Cause::Topic {
@@ -530,19 +544,22 @@ impl<T: TimePoint> Lifecycle<T> {
         effects
     }
 
-    /// The state topic has FAILED, from this owner or an earlier owner.
+    /// Called when the state topic has FAILED, written by this owner or an earlier one. Takes over
+    /// that failure, and schedules its retry if it has one.
     fn adopt_failure(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         let reason = recorded.error_message.as_deref();
         if let State::Failed(failure) = &mut self.state {
-            // The mirror's coordinator may have extended the reason.
+            // The process that coordinates the mirror may have added to the message in the state
+            // topic.
             if now.recorded.is_settled()
                 && let Some(reason) = reason
             {
                 reason.clone_into(&mut failure.reason);
             }
 
-            // The timer of the retry may have fired while a pause was desired.
+            // The retry timer is ignored while a pause is desired, so a retry that is overdue is
+            // scheduled again.
             let missed = failure.retry_at().filter(|at| *at <= now.time);
             return missed.map(Effect::RetryAt).into_iter().collect();
         }
@@ -564,8 +581,9 @@ impl<T: TimePoint> Lifecycle<T> {
         [Effect::EndWork].into_iter().chain(retry).collect()
     }
 
-    /// FAILED tells the mirror's coordinator that this partition sends nothing more, so that it may
-    /// delete or truncate the topic.
+    /// Fails the partition while its topic is repaired. FAILED tells the process that coordinates
+    /// the mirror that this partition sends nothing more, so that it may delete or truncate the
+    /// topic.
     fn wait_for_repair(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let Some(destination_topic_id) = self.desired.and_then(|desired| desired.recreating) else {
             return Vec::new();
@@ -605,7 +623,7 @@ impl<T: TimePoint> Lifecycle<T> {
 
     // ---- stops
 
-    /// The state topic has STOPPING, from this owner or an earlier owner.
+    /// Begins the stop, now that the state topic has STOPPING from this owner or an earlier one.
     fn begin_stop(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         let before = recorded.previous_state;
@@ -618,8 +636,9 @@ impl<T: TimePoint> Lifecycle<T> {
 
         let has_fillers = recorded.fill_stage.needs_cleaner();
         let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
-        // Only a request made during the stop can show that the source is down. No more records are
-        // appended to a log with visible fillers.
+        // Whether the source is down plays no part here, because only a request made during the
+        // stop can show that. But the last records are not copied into a log that has placeholder
+        // records which consumers can see.
         let may_catch_up = recorded.fill_stage == FillStage::None;
         self.state = self
             .state
@@ -658,8 +677,9 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    /// False if this owner does not know why the state topic had FAILED. STOPPING has replaced the
-    /// record of an earlier owner's failure, which may have been a difference between the logs.
+    /// False if this owner does not know why the partition was FAILED before the stop. An earlier
+    /// owner's failure was overwritten by STOPPING in the state topic, and may have been a
+    /// divergence of the logs.
     fn knows_recorded_failure(&self) -> bool {
         match &self.state {
             State::Unknown
@@ -726,8 +746,8 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
 }
 
 impl<T> Lifecycle<T> {
-    /// Lets a stop that has written its control record write another. The stop passes `Drain`
-    /// again, so the same conditions hold as for the first.
+    /// Lets a stop that has written its control record write another one. The stop goes back to its
+    /// `Drain` step, so that the same conditions are checked as for the first.
     pub fn fence_again(&mut self) {
         if let State::Stopping {
             stop: stop @ Stop::Replicate { .. },
@@ -760,7 +780,8 @@ mod tests {
     use crate::topics::desired::TopicEntry;
     use crate::types::{ProducerId, TopicId, TopicPartition};
 
-    /// Handles an event at second 10 in `state`. Returns the shown state and the effects.
+    /// Handles an event at second 10 in `state`. Returns the state that operators would see, and
+    /// the effects.
     fn on(
         state: State<Duration>,
         recorded_state: PartitionState,
@@ -934,9 +955,10 @@ mod tests {
         }
     }
 
-    /// A diverged log can be longer than its source and still be missing records.
+    /// The failure may have been a divergence, and a diverged log can be longer than its source and
+    /// still be missing records. A count from the end offsets would then mislead.
     #[test]
-    fn a_stop_counts_missing_records_only_if_the_cause_of_a_failure_is_known() {
+    fn stopping_a_failed_partition_counts_missing_records_only_if_the_cause_is_known() {
         let waiting_for_repair = State::Failed(Failure {
             reason: WAITS_FOR_RECREATION.to_owned(),
             way_out: Recovery::Operator,

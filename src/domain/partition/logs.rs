@@ -9,7 +9,7 @@ use crate::records::align::AlignFailure;
 /// The ends of the source's log, exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceEnds {
-    /// All transactions below this offset are decided.
+    /// All transactions below this offset are committed or aborted.
     pub last_stable_offset: i64,
     /// All records below this offset are replicated.
     pub high_watermark: i64,
@@ -26,44 +26,45 @@ pub struct Logs {
     pub destination_start: Option<i64>,
     /// All records of the destination below this offset are replicated.
     pub destination_high_watermark: Option<i64>,
-    /// The highest known and expected start of the destination's log. A higher start can mean that
-    /// another program removed records.
+    /// The highest log start offset of the destination that was seen, or that truemirror expects. A
+    /// start above it can mean that another program removed records.
     pub removed_below: Option<i64>,
 }
 
 impl Logs {
-    /// Records the offsets from a fetch response of the source.
+    /// Stores the offsets from a fetch response of the source.
     pub fn fetched(&mut self, start: i64, ends: SourceEnds) {
         self.source_ends = Some(ends);
-        // For a moment, a leader can report a log start above its end. It is ignored, because the
-        // destination's records are deleted up to the log start.
+        // For a moment, a leader can report a log start offset above its end. That value is
+        // ignored, because truemirror would delete the destination's records up to it.
         if start <= ends.last_stable_offset {
             self.source_start = Some(start);
         }
     }
 
-    /// Both logs were compared, and agree.
+    /// Called when a comparison has found that both logs agree. Stores their log start offsets.
     pub fn compared(&mut self, source_start: i64, destination_start: i64) {
         self.source_start = Some(source_start);
         self.destination_start = Some(destination_start);
         self.expect_start(destination_start);
     }
 
-    /// The destination's log starts at `start`, or soon will.
+    /// Notes that the destination's log starts at `start`, or soon will, so that this is not blamed
+    /// on another program.
     pub fn expect_start(&mut self, start: i64) {
         self.removed_below = self.removed_below.max(Some(start));
     }
 
-    /// True if [`Logs::found_start`] would fail. The source's log start offset may have advanced
-    /// since its last response, so it must be reread first.
+    /// True if [`Logs::found_start`] would fail. The caller must then reread the source's log start
+    /// offset first, because it may have advanced since the source's last response.
     #[doc(hidden)]
     pub fn seems_deleted_by_others(&self, start: i64) -> bool {
         let mut logs = *self;
         logs.found_start(start).is_err()
     }
 
-    /// The destination's log starts at `start`. An error if another program has removed records
-    /// that the source still has.
+    /// Called when the destination reports that its log starts at `start`. Fails if another program
+    /// has removed records there that the source still has.
     pub fn found_start(&mut self, start: i64) -> Result<(), AlignFailure> {
         let Some(source_start) = self.source_start else {
             return Ok(());

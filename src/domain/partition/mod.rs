@@ -10,10 +10,10 @@
 //!             Failed ◄─ any step
 //! ```
 //!
-//! A state is written to the state topic before it takes effect: copying begins once that has
-//! MIRRORING, and ends once it has PAUSING or STOPPING. FAILED is the exception: the partition
-//! stops mirroring first. The first copy of a compacted partition can run while the state topic has
-//! LOG_TRUNCATION (`bulk.rs`).
+//! A state is written to the state topic before it takes effect: copying begins once the state
+//! topic has MIRRORING, and ends once it has PAUSING or STOPPING. FAILED is the exception: the
+//! partition stops mirroring first. Also, the first copy of a compacted partition can run before
+//! MIRRORING is written, while the state is still LOG_TRUNCATION (`bulk.rs`).
 
 mod beginning;
 mod bulk;

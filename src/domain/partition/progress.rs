@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::TimePoint;
 
-/// Elections and restarts of brokers take less time.
+/// A partition is stalled after this time without progress. Leader elections and broker restarts
+/// take less.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// How often the warning about a stalled partition is repeated.
@@ -24,6 +25,7 @@ pub struct Progress<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgressChange<T> {
     Stalled { since: T },
+    /// A stalled partition has advanced again, or no longer waits.
     GoesOn,
 }
 
@@ -36,11 +38,13 @@ impl<T: TimePoint> Progress<T> {
         }
     }
 
+    /// True while the partition is stalled.
     pub fn stands_still(&self) -> bool {
         self.warned_at.is_some()
     }
 
     /// Takes the destination's high watermark, and whether the partition waits for anything.
+    /// Returns the change to log, if any.
     pub fn update(
         &mut self,
         now: T,

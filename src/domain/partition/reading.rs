@@ -17,7 +17,7 @@ const MAX_CORRUPT_RESPONSES: u32 = 3;
 pub struct Reading {
     /// The offset.
     pub offset: i64,
-    /// The source's epoch of the batch before it.
+    /// The source's leader epoch of the batch before `offset`.
     pub epoch: LeaderEpoch,
     problem: Problem,
 }
@@ -29,7 +29,9 @@ enum Problem {
     /// Consecutive responses without a batch, although the source has offsets there.
     EmptyResponses {
         responses: u32,
-        /// truemirror is finding out whether a batch of an open transaction proves a hole.
+        /// truemirror is checking whether the next batch belongs to an open transaction, which a
+        /// read_committed fetch does not return. That would prove that the offsets before it have
+        /// no records.
         is_probed: bool,
     },
     /// Consecutive damaged responses.
@@ -59,13 +61,15 @@ impl Reading {
         }
     }
 
-    /// Records a response without a batch, although the source has offsets there. True if the
-    /// caller must now check whether a batch of an open transaction comes next.
+    /// Counts a response without a batch, although the source has offsets there. True if the caller
+    /// must now check whether a batch of an open transaction comes next, which would explain the
+    /// empty responses.
     pub fn is_silent(&mut self, has_open_transactions: bool) -> bool {
         let before = match self.problem {
             Problem::None => 0,
             Problem::EmptyResponses { responses, .. } => responses,
-            // A response without a batch says nothing new about this one.
+            // A response without a batch says nothing new about any of these problems, so the
+            // problem stays.
             Problem::Damage { .. }
             | Problem::Fillers
             | Problem::UnknownEpoch
@@ -96,7 +100,7 @@ impl Reading {
         }
     }
 
-    /// The search for a batch of an open transaction has ended.
+    /// Called when the check for a batch of an open transaction has ended.
     pub fn end_probe(&mut self) {
         if let Problem::EmptyResponses { is_probed, .. } = &mut self.problem {
             *is_probed = false;
@@ -108,7 +112,7 @@ impl Reading {
         matches!(self.problem, Problem::EmptyResponses { responses, .. } if responses >= EMPTY_RESPONSES)
     }
 
-    /// Records a corrupt batch from the source. True if the fetch should be retried.
+    /// Counts a response with a corrupt batch. True if the fetch should be retried.
     pub fn is_damaged(&mut self) -> bool {
         let before = match self.problem {
             Problem::Damage { responses } => responses,
@@ -119,7 +123,8 @@ impl Reading {
         responses <= MAX_CORRUPT_RESPONSES
     }
 
-    /// The source's leader does not know the epoch. Both logs are compared by their records.
+    /// Notes that the source's leader does not know the leader epoch, so the source and destination
+    /// logs must be compared by their records instead.
     pub fn epoch_is_unknown(&mut self) {
         self.problem = Problem::UnknownEpoch;
     }
@@ -135,8 +140,8 @@ impl Reading {
         self.block_for(kind, Reason::from(reason));
     }
 
-    /// The same with a reason that has a code. The released [`Self::block`] takes exactly a
-    /// `String`.
+    /// Like [`Self::block`], with a reason that has a code. It is a separate method because the
+    /// signature of `block`, which takes a `String`, is part of a published release.
     #[doc(hidden)]
     pub fn block_for(&mut self, kind: &'static str, reason: Reason) {
         let reason = Box::new(reason);
@@ -153,13 +158,15 @@ impl Reading {
         self.problem == Problem::Fillers
     }
 
-    /// The kind and the facts of the failure at the batch there, if it cannot be copied.
+    /// If the batch at this offset cannot be copied, returns the kind of the failure and its
+    /// description.
     pub fn blocked(&self) -> Option<(&'static str, &str)> {
         self.blockage()
             .map(|(kind, reason)| (kind, reason.facts.as_str()))
     }
 
-    /// Why the batch there cannot be copied: the kind of the failure, and the reason.
+    /// If the batch at this offset cannot be copied, returns the kind of the failure and the whole
+    /// reason.
     #[doc(hidden)]
     pub fn blockage(&self) -> Option<(&'static str, &Reason)> {
         match &self.problem {
@@ -174,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeated_empty_responses_start_one_open_transaction_probe_at_a_time() {
+    fn repeated_empty_fetch_responses_start_one_search_for_an_open_transaction_at_a_time() {
         let mut reading = Reading::at(10, LeaderEpoch(1));
         for (has_open, probes) in [(true, false), (true, false), (false, false), (true, true)] {
             assert_eq!(reading.is_silent(has_open), probes);

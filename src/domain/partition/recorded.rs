@@ -1,13 +1,14 @@
-//! What the owner of a partition knows about its entry in the state topic: the state that the
-//! operator wants, the recorded state, and the write that is queued or in flight. Writes are
-//! coalesced, but a known data loss is never dropped. The caller sends them.
+//! What the process that mirrors a partition knows about its entry in the state topic: the state
+//! that the operator wants, the recorded state, and the write that is queued or in flight. Writes
+//! are coalesced, but a known data loss (the field `doubts`) is never dropped. The caller sends the
+//! writes.
 
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{DataLoss, PartitionValue, TopicValue};
 use crate::types::TopicId;
 
-/// The state that the state topic wants for a partition.
+/// What the topic's entry in the state topic asks of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Desired {
     /// The state that the operator wants.
@@ -16,7 +17,8 @@ pub struct Desired {
     pub recreating: Option<TopicId>,
     /// An ACL denies writes to the topic.
     pub write_denied: bool,
-    /// The stop of the topic waits for new partitions of the source.
+    /// Mirroring of the topic is being stopped, and this waits for partitions that are new on the
+    /// source.
     pub stop_waits: bool,
 }
 
@@ -71,19 +73,21 @@ impl Recorded {
         )
     }
 
-    /// The known losses of the copy, written or not.
+    /// Returns the known data loss of the partition, whether or not it is in the state topic yet.
     pub fn data_loss(&self) -> DataLoss {
         let queued = self.queued.as_ref().and_then(|write| write.doubts);
         queued.unwrap_or(self.value.doubts)
     }
 
-    /// True if the state topic may lack a known gap.
+    /// True if records are known to have expired before they were mirrored (a *gap*), and that may
+    /// not be in the state topic yet.
     pub fn may_lack_gap(&self) -> bool {
         self.data_loss().gap.is_some() && !self.is_settled()
     }
 
     /// Queues a write. It replaces a write that has not been sent, because only the newest state
-    /// counts. Losses and fill stages are [kept](PartitionWrite::in_place_of).
+    /// counts. The data loss and the stage of filling empty offsets are
+    /// [kept](PartitionWrite::in_place_of) from the replaced write.
     pub fn queue(&mut self, write: PartitionWrite) {
         self.queued = Some(write.in_place_of(self.queued.take().unwrap_or_default()));
     }
@@ -129,7 +133,8 @@ impl Recorded {
         });
     }
 
-    /// No coordinator has responded, so the write is queued again.
+    /// Queues the write again, because the process that writes this part of the state topic has not
+    /// responded.
     pub fn postponed(&mut self, write: PartitionWrite) {
         self.is_writing = false;
         self.queued = Some(self.queued.take().unwrap_or_default().in_place_of(write));
@@ -141,7 +146,8 @@ impl Recorded {
     }
 }
 
-/// A write of FAILED with the number of attempts; `None` if an operator has to act.
+/// Returns a write of FAILED. `attempts` is the number of failures in a row, or `None` if an
+/// operator has to act.
 pub fn write_failed(reason: &str, attempts: Option<u32>) -> PartitionWrite {
     let counted = |attempts| i16::try_from(attempts).unwrap_or(i16::MAX);
     PartitionWrite {
@@ -164,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_recorded_whether_earlier_writes_succeed_fail_or_are_postponed() {
+    fn expired_offsets_stay_queued_for_the_state_topic_however_an_earlier_write_ends() {
         type Ending = fn(&mut Recorded, PartitionWrite);
         let postponed: Ending = Recorded::postponed;
         let refused: Ending = |recorded, write| recorded.refused(&write);

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_values_do_not_overflow() {
+    fn a_huge_backoff_does_not_overflow() {
         let policy = RetryPolicy {
             initial: Duration::MAX,
             max: Duration::MAX,

@@ -20,7 +20,8 @@ const SCAN_PAUSE: Duration = Duration::from_secs(2);
 /// A replica without progress for this time is stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(600);
 
-/// `file.delete.delay.ms` during the wait. After this time, the files with fillers are gone too.
+/// The topic's `file.delete.delay.ms` while truemirror waits for the cleaner. This long after the
+/// last filler was cleaned, the old segment files are gone too.
 const DELETE_DELAY: Duration = Duration::from_secs(1);
 
 /// The scans of one partition. `T` is a point in time.
@@ -40,7 +41,7 @@ struct Replica<T> {
     /// The replica has no filler below this offset.
     position: i64,
     progressed_at: T,
-    /// The next scan; `None` while a scan is under way.
+    /// When the next scan is due; `None` while a scan is under way.
     scan_at: Option<T>,
     /// Why the last scan failed.
     error: Option<BulkRequestError>,
@@ -98,8 +99,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         self.clean_since.is_some_and(|at| at + DELETE_DELAY <= now)
     }
 
-    /// Records that a scan found no filler below an offset, or failed. True if the replica has just
-    /// become stuck. The cleaner is not blamed while `is_cleaning_off` holds for the topic.
+    /// Handles the result of a scan, which is the offset below which the replica has no filler, or
+    /// an error. True if the replica has just become stuck. It does not count as stuck while
+    /// `is_cleaning_off` says that the topic is not compacted.
     pub(super) fn scanned(
         &mut self,
         broker: BrokerId,
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_ends_a_second_after_every_replica_is_clean() {
+    fn waiting_for_the_log_cleaner_ends_a_second_after_no_replica_has_placeholder_records() {
         let mut scans = Scans::new(0..100, at(0));
         assert_eq!(scans.due(&[], at(0)), []);
         assert!(!scans.is_done(at(9)), "unknown replicas prove nothing");
@@ -232,8 +234,8 @@ mod tests {
     fn a_stuck_log_cleaner_is_reported_once() {
         let mut scans = Scans::new(0..100, at(0));
         scans.due(&[ONE], at(0));
-        // The second, the first filler, and whether the topic is not compacted; then the result and
-        // the state.
+        // The time in seconds, the first filler, and whether compaction is off; then whether the
+        // replica has just become stuck, and whether it is stuck.
         for (second, filler, is_off, is_new, is_stuck) in [
             (599, 0, false, false, false),
             (600, 0, true, false, false),

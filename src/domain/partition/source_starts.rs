@@ -11,16 +11,17 @@ use std::time::Duration;
 
 use super::TimePoint;
 
-/// The delay is divided into this many steps, which bounds the memory. A start can therefore be
-/// followed one step late.
+/// At most one log start offset is remembered per this fraction of the delay, which bounds the
+/// memory. An offset can therefore be applied that much later than it is due.
 const STEPS: u32 = 16;
 
-/// The log starts of one source partition that its copy has not followed yet. `T` is a point in
-/// time.
+/// The log start offsets of one source partition that have not been applied to the destination yet.
+/// `T` is a point in time.
 #[derive(Debug)]
 pub struct SourceStarts<T> {
     /// The oldest and lowest comes first.
     seen: VecDeque<SeenStart<T>>,
+    /// When the source last responded.
     heard_at: Option<T>,
 }
 
@@ -52,10 +53,12 @@ impl<T: TimePoint> SourceStarts<T> {
     /// Records that the source responded at `heard_at` with the log start offset `start`. Returns
     /// the highest log start offset that it had `delay` earlier.
     ///
-    /// The delay counts only up to the last response. No offsets are synced from a source that is
-    /// down, so no record may be deleted while the operator decides on a failover.
+    /// The delay counts only up to the source's last response. No consumer offsets are synced from
+    /// a source that is down, so groups on the destination may still need the records. None may
+    /// therefore be deleted while the operator decides on a failover.
     pub fn delayed(&mut self, start: i64, heard_at: T, delay: Duration) -> Option<i64> {
-        // A new leader can show a lower start, and a new topic has other offsets.
+        // A new leader can report a lower log start offset, and a recreated topic has other
+        // offsets. The higher ones are then forgotten.
         self.seen.retain(|seen| seen.offset <= start);
 
         let newest = self.seen.back();
@@ -100,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_delay_restarts_after_a_source_outage() {
+    fn the_delay_before_applying_a_log_start_offset_restarts_after_a_source_outage() {
         let mut starts = SourceStarts::default();
         for (heard_at, due) in [(0, None), (200, None), (240, None), (280, Some(10))] {
             let heard_at = Duration::from_secs(heard_at);

@@ -14,7 +14,8 @@ use super::stop::{Stop, TimePoint};
 use super::waits::{HeldBack, Incomparable, Trim};
 use crate::state_topic::state::{DesiredState, PartitionState};
 
-/// A change of the source's leader that takes longer than this is written as EPOCH_FENCING.
+/// If a new leader of the source takes longer than this to confirm that it has the copied records,
+/// EPOCH_FENCING is written to the state topic.
 const FENCING_LASTS: Duration = Duration::from_secs(1);
 
 /// The state of a partition in the process that owns it. `T` is a point in time.
@@ -25,7 +26,7 @@ pub enum State<T> {
     /// The process does nothing for the partition until operators want something, or until the
     /// state topic has a new state.
     Resting,
-    /// Both logs are compared before the first record is copied.
+    /// The source and destination logs are compared before the first record is copied.
     Aligning {
         /// The destination has no record that a consumer could have read.
         unread: bool,
@@ -33,7 +34,7 @@ pub enum State<T> {
         prefix: Option<Prefix<T>>,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
-        /// The removal of the first offsets at the destination.
+        /// The state of the DeleteRecords request that advances the destination's log start offset.
         trim: Trim<T>,
     },
     /// Records are copied.
@@ -42,33 +43,33 @@ pub enum State<T> {
         held_back: Option<HeldBack<T>>,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
-        /// The removal of the first offsets at the destination.
+        /// The state of the DeleteRecords request, as in `Aligning`.
         trim: Trim<T>,
     },
     /// Nothing more is fetched or sent, and the last responses are awaited.
     Draining {
-        /// The step after the last responses.
+        /// What happens once the last responses have arrived.
         after: After,
-        /// The removal of the first offsets at the destination.
+        /// The state of the DeleteRecords request, as in `Aligning`.
         trim: Trim<T>,
     },
     /// Mirroring is ending, and the partition becomes writable.
     Stopping {
         /// The current step.
         stop: Stop<T>,
-        /// The destination has nothing but the beginning of a prefix. Consumers should not see it,
-        /// so it is removed.
+        /// The destination has nothing but the placeholder records of a partly filled prefix.
+        /// Consumers should not see them, so they are removed.
         only_prefix: bool,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
-        /// The removal of the first offsets at the destination.
+        /// The state of the DeleteRecords request, as in `Aligning`.
         trim: Trim<T>,
     },
     /// Nothing is copied because of an error.
     Failed(Failure<T>),
 }
 
-/// The step after the last responses.
+/// What a `Draining` partition does once its last responses have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
     /// The partition is PAUSED.
@@ -99,7 +100,7 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The state that awaits the last responses.
+    /// Returns the `Draining` state, which awaits the responses to the requests in flight.
     pub fn draining(&self, after: After) -> Self {
         Self::Draining {
             after,
@@ -178,7 +179,8 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The state as KIP-1279 names it. `recorded` is the state in the state topic.
+    /// Returns the state to report, by the names of KIP-1279 (cluster mirroring). `recorded` is the
+    /// state in the state topic.
     pub fn state(&self, recorded: PartitionState) -> PartitionState {
         match self {
             Self::Unknown => PartitionState::Unknown,
@@ -206,9 +208,9 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The state to write while records are being copied, if any. `unconfirmed_since` is since when
-    /// a new source leader has failed to confirm that it has the copied records; `None` once it
-    /// has.
+    /// Returns the state to write, if any, during a leader change on the source: EPOCH_FENCING if
+    /// it is slow, and MIRRORING when it is over. `unconfirmed_since` is since when the new leader
+    /// has failed to confirm that it has the copied records; `None` once it has.
     pub fn fencing(
         &self,
         recorded: PartitionState,
@@ -228,8 +230,9 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The first step of a stop. `before` is the state before STOPPING. `is_aligned` tells whether
-    /// records may be appended to the copy, and `source_answers` whether more records can arrive.
+    /// Returns the state in which a stop begins. `before` is the recorded state before STOPPING.
+    /// `is_aligned` says that the logs were compared and records may be appended to the
+    /// destination, and `source_answers` that more records can arrive.
     pub fn stopping(
         &self,
         before: PartitionState,
@@ -238,7 +241,8 @@ impl<T: TimePoint> State<T> {
         now: T,
     ) -> Self {
         let (was_copied, only_prefix) = match self {
-            // A partition that did not copy stays at its offset.
+            // A failed partition was not copying, so it stops where it is, without the last
+            // records.
             Self::Failed(_) => (false, false),
             Self::Aligning { unread, prefix, .. } if before == PartitionState::LogTruncation => {
                 (is_aligned && prefix.is_none(), *unread && prefix.is_some())
@@ -265,7 +269,8 @@ impl<T: TimePoint> State<T> {
         let works = matches!(self, Self::Aligning { .. } | Self::Copying { .. });
         match (inputs.desired, inputs.recorded) {
             (DesiredState::Stopped, S::Stopped) => Next::Rest,
-            // Only a partition that has been worked on can be stopped.
+            // A partition without a state cannot go to STOPPING directly, so it first gets the
+            // initial state, LOG_TRUNCATION.
             (DesiredState::Stopped, S::Unknown) => Next::Write(S::LogTruncation),
             (_, S::Stopping) => Next::Stop,
             (DesiredState::Stopped, _) => Next::Write(S::Stopping),
@@ -276,12 +281,13 @@ impl<T: TimePoint> State<T> {
             (DesiredState::Paused, _) => Next::Rest,
 
             (DesiredState::Mirroring, S::Failed) if inputs.topic_is_another => Next::BeginAnew,
-            // A retry is under way. The state topic has its result later.
+            // A retry is already under way, and will write its result to the state topic.
             (DesiredState::Mirroring, S::Failed) if matches!(self, Self::Aligning { .. }) => {
                 Next::GoOn
             }
-            // Also while copying: a slow write of FAILED can arrive after its retry, and only a
-            // retry writes MIRRORING again.
+            // This applies even to a partition that is copying. A slow write of FAILED can reach
+            // the state topic after its retry has succeeded, and only another retry writes
+            // MIRRORING again.
             (DesiredState::Mirroring, S::Failed) => Next::Retry,
             (DesiredState::Mirroring, S::Paused) => Next::Write(S::Mirroring),
             (DesiredState::Mirroring, S::Unknown | S::Stopped) => Next::Write(S::LogTruncation),
@@ -312,7 +318,7 @@ pub struct Inputs {
     pub recorded: PartitionState,
     /// No write of the partition's state is waiting or in flight.
     pub is_settled: bool,
-    /// The recorded failure is about an earlier destination topic.
+    /// The failure in the state topic is about an earlier destination topic of the same name.
     pub topic_is_another: bool,
 }
 
@@ -325,9 +331,10 @@ pub enum Next {
     Rest,
     /// Write this state. The next step follows when the state topic has it.
     Write(PartitionState),
-    /// Write the failure.
+    /// Write the partition's failure to the state topic.
     WriteFailure,
-    /// The last records are copied, and the copy becomes an ordinary partition.
+    /// The last records are copied, and the destination partition becomes an ordinary, writable
+    /// one.
     Stop,
     /// Copying ends, and the last responses are awaited.
     Pause,
@@ -398,7 +405,7 @@ mod tests {
                     steps += 1;
                     assert!(steps < 6, "{first} does not become {desired:?}");
                 }
-                // A partition that does not copy need not be paused.
+                // A partition that is not copying anyway need not reach PAUSED.
                 let rests = desired == DesiredState::Paused;
                 assert!(
                     state == desired.as_state() || rests,
@@ -409,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_completes_even_if_the_desired_state_changes() {
+    fn a_stopping_partition_keeps_stopping_even_if_the_desired_state_changes() {
         for desired in DESIRED {
             let next = State::<Duration>::aligning()
                 .copying()
@@ -510,7 +517,7 @@ mod tests {
         for (current, before, copies, only_prefix) in [
             (State::aligning().copying(), Mirroring, true, false),
             (State::aligning().copying(), EpochFencing, true, false),
-            // Another owner has begun the stop.
+            // Another process has begun the stop, before the partition was reassigned.
             (State::Unknown, Mirroring, true, false),
             (State::Unknown, Paused, false, false),
             (State::Unknown, Failed, false, false),

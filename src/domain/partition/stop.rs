@@ -1,7 +1,7 @@
-//! The steps that take a mirrored partition to STOPPED, so that applications can write to it after
-//! a switch or failover: copy the last records, await the last responses, write the fence, and wait
-//! for its replication. `Stop::next` returns the next task, and the caller runs it. *Undecided*
-//! offsets are those after the source's last stable offset.
+//! The steps of a *stop*, which takes a mirrored partition to STOPPED so that applications can
+//! write to it after a switch or failover: copy the last records, await the last responses, write
+//! the fence, and wait for its replication. `Stop::next` returns the next task, and the caller runs
+//! it. *Undecided* offsets are those after the source's last stable offset.
 //!
 //! The *fence* is a control record with a bumped producer epoch, after which the broker rejects
 //! late appends from truemirror. If no append can be late (`late.rs`), the step `Fence` writes
@@ -32,12 +32,12 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> TimePoint for T {}
 pub enum Stop<T> {
     /// The last records are copied.
     CatchUp(CatchUp<T>),
-    /// All records below the last stable offset are copied. After the last responses, the source is
-    /// asked for the offsets above it.
+    /// All records below the last stable offset are copied. Once no request to the destination is
+    /// in flight, the source is asked for the transactions above that offset.
     AskUndecided {
         /// The source had undecided offsets up to this one, exclusive.
         end: i64,
-        /// When all decided records were copied.
+        /// When all records below the last stable offset had been copied.
         since: T,
         /// The source is not asked before this time; `None` while it is being asked.
         ask_at: Option<T>,
@@ -49,11 +49,11 @@ pub enum Stop<T> {
         /// Its offset; `None` until the end of the destination's log is known.
         offset: Option<i64>,
     },
-    /// The destination rejects the fence.
+    /// The destination has rejected the fence, so the stop waits until no late append can arrive.
     Unfenced {
         /// The end of the destination's log, exclusive.
         end: i64,
-        /// Appends of a former owner can arrive until this time.
+        /// Appends of a process that mirrored the partition earlier can arrive until this time.
         until: T,
     },
     /// The fence is written, but not replicated yet.
@@ -68,7 +68,7 @@ pub enum Stop<T> {
     },
 }
 
-/// The copy of the last records.
+/// The state of the step that copies the last records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatchUp<T> {
     /// The last offsets to copy.
@@ -82,7 +82,8 @@ pub struct CatchUp<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Starvation<T> {
     since: T,
-    /// The end of the copy. If it moves, records have arrived, and the timer restarts.
+    /// The end of the destination's log. If it moves, records have arrived, and the period starts
+    /// again.
     copied: i64,
 }
 
@@ -93,7 +94,8 @@ pub enum Goal {
     Unknown,
     /// All offsets below the last stable offset that the source reported.
     Decided(SourceEnds),
-    /// The offsets after the last stable offset. Open transactions count as aborted.
+    /// The offsets after the last stable offset. Transactions that are still open are treated as
+    /// aborted, so their records are not copied.
     Undecided(Undecided),
 }
 
@@ -104,23 +106,24 @@ pub struct StopInputs<T> {
     pub now: T,
     /// The next offset after the last acknowledged record.
     pub copied: i64,
-    /// The end of the destination's log, if the append machine is ready to write there.
+    /// The end of the destination's log, if the `AppendMachine`, which writes the batches, is ready
+    /// to write there.
     pub cursor: Option<i64>,
-    /// The append machine knows where the destination's log ends.
+    /// The `AppendMachine` knows where the destination's log ends.
     pub is_positioned: bool,
-    /// No response of the destination is awaited.
+    /// No request to the destination is in flight.
     pub is_silent: bool,
-    /// Only the source keeps the partition waiting.
+    /// The partition is waiting for nothing but records from the source.
     pub lacks_records: bool,
     /// The source has not responded for longer than a fetch can wait.
     pub source_is_silent: bool,
     /// The destination's high watermark.
     pub high_watermark: Option<i64>,
-    /// This process is certainly the owner. A fence has no sequence, so the broker cannot reject
-    /// one from a former owner.
+    /// This process certainly still has the partition assigned. A fence has no sequence number, so
+    /// the broker could not reject one from a process that has lost the partition.
     pub may_decide: bool,
-    /// The destination topic is still the mirrored topic. A replaced topic needs no fence, because
-    /// truemirror writes nothing to it.
+    /// The destination topic has not been replaced by another of the same name. A replaced topic
+    /// needs no fence, because truemirror writes nothing to it.
     pub is_same_topic: bool,
     /// The state topic has STOPPING, and no write of the partition's state is waiting or in flight.
     pub may_write: bool,
@@ -137,11 +140,11 @@ impl<T> StopInputs<T> {
 /// The next task of a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// A response or the next tick is awaited.
+    /// Do nothing until a response arrives or the caller's periodic timer fires.
     Wait,
     /// Ask the source where its log ends.
     AskEnds,
-    /// Stop fetching, sending and filling.
+    /// Cease fetching records, sending them and filling empty offsets.
     StandStill,
     /// Ask the source for its undecided offsets in this range.
     AskUndecided(Range<i64>),
@@ -149,7 +152,7 @@ pub enum Task {
     GiveUp,
     /// Ask the destination where its log ends. The source no longer matters.
     LookAnew,
-    /// Write the fence if a request can still land, or else check the end of the log.
+    /// Write the fence if a late append is still possible. Otherwise only check where the log ends.
     Fence,
     /// The partition is stopped. Report it.
     Report {
@@ -166,7 +169,8 @@ pub enum Task {
 }
 
 impl<T: TimePoint> Stop<T> {
-    /// The first step. A partition that did not copy stays at its offset.
+    /// Returns the first step. A partition that was not being copied does not catch up, and stops
+    /// where it is.
     pub fn begin(was_copied: bool, now: T) -> Self {
         if was_copied {
             Self::catch_up(Goal::Unknown, now)
@@ -175,7 +179,7 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// Copies up to `goal`.
+    /// Returns the step that copies records up to `goal`.
     pub fn catch_up(goal: Goal, now: T) -> Self {
         Self::CatchUp(CatchUp {
             goal,
@@ -225,8 +229,9 @@ impl<T: TimePoint> Stop<T> {
                 *ask_at = None;
                 Task::AskUndecided(inputs.copied..*end)
             }
-            // The fence invalidates no request of this owner, because all responses have arrived.
-            // `may_decide` ensures that it does not fence a later owner either.
+            // The fence invalidates no request of this process, because all responses have arrived.
+            // `may_decide` ensures that it does not fence a process that has since been assigned
+            // the partition either.
             Self::Drain if inputs.is_silent && inputs.may_decide => match inputs.cursor {
                 None if inputs.is_same_topic => {
                     *self = Self::Fence { offset: None };
@@ -248,8 +253,8 @@ impl<T: TimePoint> Stop<T> {
                 let end = *end;
                 self.end(end, true)
             }
-            // The write of STOPPED may have been rejected because another process wrote
-            // concurrently.
+            // STOPPED is written again for as long as the state topic has STOPPING, because the
+            // write may have been rejected when another process wrote concurrently.
             Self::End { end } if inputs.may_write => Task::Write { end: *end },
             Self::Drain
             | Self::Fence { .. }
@@ -280,7 +285,8 @@ impl<T: TimePoint> Stop<T> {
         matches!(self, Self::CatchUp(_))
     }
 
-    /// True if only the end of the destination's log matters. The source may be gone.
+    /// True in the final steps, which need only the end of the destination's log, and no longer the
+    /// source.
     pub fn is_last(&self) -> bool {
         matches!(
             self,
@@ -299,8 +305,9 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The source has reported its end offsets. Until the end of the destination's log is known,
-    /// this only shows that the source is reachable.
+    /// Called when the source has reported its end offsets. They become the goal only if the end of
+    /// the destination's log is already known, because the goal must not be older than that. Until
+    /// then, the response only shows that the source is reachable.
     pub fn source_answered(&mut self, ends: SourceEnds, is_positioned: bool, now: T) {
         if let Self::CatchUp(catch_up) = self {
             catch_up.ask_at = Some(now);
@@ -310,7 +317,7 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The source did not respond to the last request, which is retried later.
+    /// Called when the source did not respond to the last request. Schedules a retry.
     pub fn source_was_silent(&mut self, now: T) {
         match self {
             Self::CatchUp(CatchUp { ask_at, .. }) | Self::AskUndecided { ask_at, .. } => {
@@ -320,15 +327,16 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The append machine has read the end of the destination's log again, so the fence may not be
-    /// there.
+    /// Called when the end of the destination's log was read again. The fence may not have been
+    /// appended, so the `Fence` step starts over.
     pub fn resumed(&mut self) {
         if let Self::Fence { offset } = self {
             *offset = None;
         }
     }
 
-    /// The destination has everything below `end`.
+    /// Called when the destination has acknowledged all offsets below `end`. If they include the
+    /// fence, the stop goes on to wait for its replication.
     pub fn acknowledged(&mut self, end: i64) {
         if let Self::Fence {
             offset: Some(offset),
@@ -339,8 +347,9 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The append machine has finished all its work at `end`. If the fence has this offset, the
-    /// machine has only checked the log.
+    /// Called when the `AppendMachine` has nothing left to do, and the log ends at `end`. If that
+    /// is where the fence would have gone, none was needed, and the machine has only checked the
+    /// log. The stop then goes on as well.
     #[doc(hidden)]
     pub fn checked(&mut self, end: i64) {
         if *self == (Self::Fence { offset: Some(end) }) {
@@ -350,8 +359,8 @@ impl<T: TimePoint> Stop<T> {
 }
 
 impl Goal {
-    /// The end of the source's log, once the copy has all offsets of this goal. Undecided offsets
-    /// can lie between the goal and that end.
+    /// Returns the end of the source's log if `copied` has reached this goal, and `None` otherwise.
+    /// Undecided offsets can lie between the goal and that end.
     fn reached(&self, copied: i64) -> Option<i64> {
         let (goal_end, source_end) = match self {
             Self::Unknown => return None,
@@ -368,9 +377,10 @@ impl<T: TimePoint> CatchUp<T> {
         self.ask_at.is_none()
     }
 
-    /// Handles a goal that is not reached yet. While the destination is slow, the partition is not
-    /// fetched and hears nothing from the source. So the source is probed before it counts as
-    /// unreachable.
+    /// Returns the next task while the goal is not reached. While the destination is slow, nothing
+    /// is fetched for the partition, so no response of the source is seen either. That does not
+    /// mean that the source is unreachable, so it is first probed with a request for its end
+    /// offsets.
     fn wait(&mut self, inputs: &StopInputs<T>) -> Task {
         let StopInputs { now, copied, .. } = *inputs;
 
@@ -434,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_copies_all_source_records_before_it_writes_the_fence() {
+    fn stopping_copies_all_source_records_before_it_bumps_the_producer_epoch() {
         let mut inputs = quiet();
         let mut stop = Stop::begin(true, inputs.now);
         assert_eq!(stop.next(&inputs), Task::AskEnds);
@@ -464,7 +474,8 @@ mod tests {
         assert_eq!(stop.next(&inputs), Task::StandStill);
         assert_eq!(stop.next(&inputs), Task::Fence);
         assert_eq!(stop.next(&inputs), Task::Wait, "written once");
-        // The report about the last records can come late.
+        // The acknowledgement of the last records can come late, and must not count as that of the
+        // fence.
         stop.acknowledged(25);
         assert_eq!(stop, Stop::Fence { offset: Some(25) });
         stop.acknowledged(26);
@@ -477,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_of_a_stop_yields_the_expected_task() {
+    fn each_step_of_stopping_a_partition_yields_the_expected_task() {
         let decided = || Goal::Decided(ends(50, 50));
         let ask_undecided = |ask_at| Stop::AskUndecided {
             end: 15,
@@ -488,7 +499,8 @@ mod tests {
         let unfenced = |until| Stop::Unfenced { end: 10, until };
         let report = |fenced| Task::Report { end: 10, fenced };
         let table: [(Stop<Duration>, Change, Task); 23] = [
-            // The goal must not be older than the end of the destination's log.
+            // The source's end offsets are read only after the end of the destination's log is
+            // known.
             (catch_up(Goal::Unknown), |_| {}, Task::AskEnds),
             (
                 catch_up(Goal::Unknown),
@@ -553,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_gives_up_on_the_source_only_if_no_record_arrives_within_the_timeout() {
+    fn stopping_gives_up_on_the_last_records_only_if_none_arrives_within_the_timeout() {
         for (copied_meanwhile, wanted) in [(10, Task::GiveUp), (11, Task::Wait)] {
             let mut inputs = StopInputs {
                 lacks_records: true,
@@ -570,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_without_a_control_record_ends_at_the_checked_offset() {
+    fn stopping_without_a_control_record_ends_at_the_verified_log_end_offset() {
         let mut stop = Stop::Drain;
         assert_eq!(stop.next(&quiet()), Task::Fence);
         stop.checked(9);
@@ -582,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_is_written_again_when_the_log_was_read_again() {
+    fn the_epoch_bumping_control_record_is_resent_after_the_log_end_offset_is_reread() {
         let mut stop = Stop::Fence { offset: Some(10) };
         assert_eq!(stop.next(&quiet()), Task::Wait);
         stop.resumed();

@@ -9,8 +9,8 @@ use super::stop::TimePoint;
 /// After this many retriable failures in a row, the partition falls back to appends.
 const RETRIES: u8 = 3;
 
-/// How long a partition requests no takeover after a rejection. Each attempt can make its clients
-/// wait.
+/// How long a partition requests no takeover after a rejection or repeated failures. The pause is
+/// needed because each attempt can make the partition's clients wait.
 const PAUSE: Duration = Duration::from_secs(60);
 
 /// The result of a takeover for one partition.
@@ -18,8 +18,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 pub enum TakeoverResult {
     /// The log end offset has advanced, by records or by skipped offsets.
     Advanced,
-    /// Counts as neither success nor failure: another process was using the broker id, or the owner
-    /// no longer needed the takeover.
+    /// Counts as neither success nor failure: another process was using the broker id, or the
+    /// process that mirrors the partition no longer needed the takeover.
     Void,
     /// A retry may succeed.
     Retriable,
@@ -44,12 +44,12 @@ impl<T> Default for TakeoverFailures<T> {
 }
 
 impl<T: TimePoint> TakeoverFailures<T> {
-    /// The time of the next attempt, while the partition may not lead.
+    /// Returns the end of the current pause, during which the partition requests no takeover.
     pub fn paused_until(&self, now: T) -> Option<T> {
         self.paused_until.filter(|until| now < *until)
     }
 
-    /// True if a pause begins.
+    /// Counts the result of a takeover. True if a pause begins.
     pub fn ended(&mut self, result: TakeoverResult, now: T) -> bool {
         self.in_a_row = match result {
             TakeoverResult::Advanced => 0,
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rejection_or_three_failures_in_a_row_pause_takeovers() {
+    fn joining_as_a_broker_is_paused_after_a_rejection_or_three_failures_in_a_row() {
         use TakeoverResult::{Advanced, Refused, Retriable, Void};
         for (results, pauses) in [
             (vec![Advanced], false),

@@ -56,8 +56,8 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Takes one batch. `aborts` is set for the batch that ends a transaction: true if it is
-    /// aborted.
+    /// Takes one transactional batch, with its offsets from `base` up to `end`. `aborts` is `None`
+    /// for records. For the marker that ends a transaction, it says whether that is aborted.
     pub fn see(&mut self, producer_id: ProducerId, base: i64, end: i64, aborts: Option<bool>) {
         let Some(aborts) = aborts else {
             self.open.entry(producer_id).or_insert(base);
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uncommitted_transactions_after_the_last_stable_offset_are_hidden() {
+    fn open_and_aborted_transactions_after_the_last_stable_offset_are_not_mirrored() {
         let mut seen = Transactions::default();
         let id = ProducerId;
         seen.see(id(1), 10, 12, None); // stays open

@@ -5,7 +5,7 @@
 use super::{State, TimePoint};
 use crate::status::OpenTransaction;
 
-/// Why both logs cannot be compared now. `T` is a point in time.
+/// Why the source and destination logs cannot be compared now. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incomparable<T> {
     /// The reason, in words.
@@ -14,10 +14,10 @@ pub struct Incomparable<T> {
     pub differs_since: Option<T>,
 }
 
-/// The removal of a partition's first offsets at the destination.
+/// The state of the DeleteRecords request that advances the destination's log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trim<T> {
-    /// A removal may begin.
+    /// No request is in flight, and one may be sent.
     Idle,
     /// A DeleteRecords request is in flight.
     InFlight,
@@ -28,14 +28,14 @@ pub enum Trim<T> {
     },
 }
 
-/// A last stable offset of the source that is below its high watermark.
+/// Mirroring waits, because the source's last stable offset is below its high watermark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldBack<T> {
     /// The offset.
     pub last_stable_offset: i64,
     /// Since when the offset has not moved.
     pub since: T,
-    /// When the source was last asked for the reason.
+    /// When the source was last asked which open transaction is the cause.
     pub asked_at: Option<T>,
     /// The open transaction that the source has reported.
     pub by: Option<OpenTransaction>,
@@ -52,7 +52,8 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// Notes the result of a comparison, in the states that wait for it.
+    /// Sets or clears the reason why the logs cannot be compared. Does nothing in a state that does
+    /// not track it.
     pub fn set_incomparable(&mut self, why: Option<Incomparable<T>>) {
         if let Self::Aligning { incomparable, .. }
         | Self::Copying { incomparable, .. }
@@ -62,7 +63,7 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The removal of the first offsets.
+    /// Returns the state of the DeleteRecords request.
     pub fn trim(&self) -> Trim<T> {
         match self {
             Self::Aligning { trim, .. }
@@ -73,7 +74,7 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// Notes a step of the removal, in the states that wait for it.
+    /// Sets the state of the DeleteRecords request. Does nothing in a state that does not track it.
     pub fn set_trim(&mut self, step: Trim<T>) {
         if let Self::Aligning { trim, .. }
         | Self::Copying { trim, .. }

@@ -136,7 +136,8 @@ codes! {
 }
 
 impl Code {
-    /// `None` for the code of a newer version.
+    /// Looks up a code by its name. `None` if the name is unknown, such as one that a newer version
+    /// has written.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|code| code.name() == name)
     }

@@ -1,8 +1,8 @@
 //! Adds the mirror and topic arguments to the `truemirror recover` command that an error message
 //! suggests, so that operators can paste it.
 
-/// Adds mirror and topic to the command in a reason, so that operators can paste it. Does not
-/// change a complete command.
+/// Adds `--mirror` and `--topics` to the `truemirror recover` command in a message. Does not change
+/// a command that already has arguments.
 pub fn with_command(reason: &str, mirror: &str, topic: &str) -> String {
     const COMMAND: &str = "truemirror recover";
     if reason.contains("truemirror recover --") {

@@ -1,6 +1,7 @@
 //! The single table of how each reason code affects the commands (`check`, `switch`, `failover`,
-//! `finish`), the log and the status page. A *finding* is a problem that the readiness check
-//! reports with one of these codes.
+//! and `finish`, which ends mirroring permanently), the log and the status page. A *finding* is a
+//! problem that the readiness check reports with one of these codes. A *pair* is two mirrors in
+//! opposite directions between the same clusters.
 
 use super::Code;
 
@@ -18,21 +19,24 @@ pub struct Rules {
     pub needs_process: bool,
     /// The consumer offsets of the finding's topics are not synced.
     pub halts_copy: bool,
-    /// The age of the consumer offsets leaves out the groups of this finding.
+    /// Some groups' consumer offsets are out of sync. The status then says so, instead of showing
+    /// how long ago the offsets were synced.
     pub offsets_differ: bool,
     /// A switch waits until the finding is resolved, so it prints no warning.
     pub is_awaited_by_switch: bool,
     /// A switch cannot complete while the finding lasts, and cannot resolve it either. So its dry
     /// run fails, even if the finding may be temporary.
     pub stalls_switch: bool,
-    /// The regular inspection logs the finding, because no other part of the process does.
+    /// The periodic readiness check logs the finding, because no other part of the process does.
     pub is_logged: bool,
-    /// The code describes the state of a repair. It changes while the underlying divergence stays.
+    /// The code describes how far the repair of a diverged topic has come. It changes while the
+    /// underlying divergence stays.
     pub is_of_repair: bool,
-    /// The partition is being repaired, so it resumes without `recover`.
+    /// The diverged topic is being repaired, so the partition resumes without `truemirror recover`.
     pub ends_by_repair: bool,
-    /// The remedy can be a new destination topic. `recover` must then compare both logs, or their
-    /// beginning would count as a gap.
+    /// The operator may resolve the failure by deleting the destination topic. `truemirror recover`
+    /// must then compare both logs from scratch. If it simply resumed, the offsets missing at the
+    /// start of the new topic would count as records that expired before they were mirrored.
     pub may_need_new_copy: bool,
 }
 
@@ -41,13 +45,16 @@ pub struct Rules {
 pub enum InCheck {
     /// Another row already reports it, or it is not a problem with the setup.
     NoRow,
-    /// Gets a row only at the severity of a note, because the `pair` row has the more serious
-    /// findings.
+    /// Gets a warning row only if the finding has the low severity `Note`, because the row named
+    /// `pair` already reports the more serious ones.
     WarnsOfNote,
-    /// Only a pair that has run gets a row, because an operator checks before starting a process.
+    /// Gets a warning row only for a pair that has run before. An operator runs `check` before the
+    /// first start, when it is normal that no process is running.
     WarnsOfStartedPair,
     Warns,
+    /// Fails the check if the finding is a blocker and the mirror is part of a pair; else warns.
     FailsOnBlockerOfPair,
+    /// Fails the check if the finding is a blocker; else warns.
     FailsOnBlocker,
     Fails,
 }
@@ -61,40 +68,43 @@ pub enum InFailover {
     Warns,
 }
 
-/// The effect of a finding on `finish`.
+/// The effect of a finding on the `finish` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InFinish {
     /// The command has its own check, or the finding disappears once mirroring ends.
     Omitted,
     WarnsIfActionNeeded,
     Warns,
-    /// The standby of a pair was active before, and may have records that are not rescued yet.
+    /// Blocks `finish` only for a pair. Its standby was active before, and may have records that
+    /// exist only there and are not saved to a rescue topic yet.
     BlocksPair,
     Blocks,
 }
 
+/// How the status page presents a reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnPage {
     Ordinary,
-    /// The copy is slow, and an operator can speed it up.
+    /// Filling offsets that have no records slows mirroring down, and an operator can speed it up.
     SlowFill,
-    /// The copy cannot complete without an operator.
+    /// Filling offsets that have no records cannot complete without an operator.
     BlockedFill,
 }
 
-/// The effect of a finding on the stated loss of a failover.
+/// The effect of a finding on the data loss that is reported for a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossEffect {
     None,
-    /// While the finding blocks a switch, the source has topics that a failover would neither move
-    /// nor count.
+    /// If the finding is severe enough to block a switch, the source has topics that a failover
+    /// would neither move nor include in the reported loss.
     LeavesTopicsOut,
-    /// The loss can exceed the count of the copied topics.
+    /// The actual loss can exceed what was counted in the mirrored topics.
     Unknown,
 }
 
 impl Rules {
-    /// Only the severity of the finding counts. This also holds for the code of a newer version.
+    /// The default rules, under which only the severity of the finding counts. They also apply to a
+    /// code that only a newer version knows.
     pub const BY_SEVERITY: Self = Self {
         in_check: InCheck::Warns,
         in_failover: InFailover::WarnsIfSwitchIsBlocked,
@@ -115,12 +125,13 @@ impl Rules {
 }
 
 impl Code {
-    /// Has no wildcard, so a new code does not compile without its rules.
+    /// Returns the rules for this code. The `match` has no wildcard arm, so a new code does not
+    /// compile without its rules.
     pub const fn rules(self) -> Rules {
         let usual = Rules::BY_SEVERITY;
 
         match self {
-            // Reasons of partitions.
+            // Reasons why a partition fails or waits.
             Self::RepairWaits | Self::Recreating | Self::Truncating => Rules {
                 is_of_repair: true,
                 ends_by_repair: true,
@@ -201,7 +212,7 @@ impl Code {
                 ..usual
             },
 
-            // Findings about topics without a running copy.
+            // Findings about topics that are not being mirrored right now.
             Self::Undecided | Self::Conflict => Rules {
                 in_finish: InFinish::Blocks,
                 in_check: InCheck::FailsOnBlockerOfPair,

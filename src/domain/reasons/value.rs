@@ -9,13 +9,15 @@ use super::command::with_command;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reason {
     pub label: Option<Label>,
-    /// The label of the underlying divergence, while `label` describes the state of its repair.
+    /// While a diverged topic is being repaired, `label` describes the state of the repair, and
+    /// this is the label of the divergence itself.
     pub cause: Option<Label>,
     /// What has happened, in words.
     pub facts: String,
     /// What an operator can do, or what truemirror does about it.
     pub remedy: Option<String>,
-    /// Few reasons have one, and the box keeps the errors that carry a reason small.
+    /// What keeps a repair from proceeding. Few reasons have one, and the box keeps the errors that
+    /// carry a reason small.
     pub blocker: Option<Box<BlockedRepair>>,
 }
 
@@ -29,7 +31,8 @@ pub enum Label {
     Inferred(Code),
 }
 
-/// What keeps truemirror from repairing a destination topic.
+/// What keeps truemirror from repairing a diverged destination topic, by truncating or recreating
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockedRepair {
     /// truemirror retries until the blocker is gone.
@@ -38,8 +41,9 @@ pub enum BlockedRepair {
     GivenUp(String),
 }
 
-/// Converts between a reason and the text that represents it in state records and released types.
-/// The two functions are in `wire`, on which `domain` cannot depend.
+/// Converts between a reason and the text that represents it in the state topic and in public types
+/// that must stay compatible. The two functions are passed in, because they live in the `wire`
+/// crate, on which `domain` cannot depend.
 #[derive(Clone, Copy, Debug)]
 pub struct ReasonCodec {
     pub encode: fn(&Reason) -> String,
@@ -105,7 +109,8 @@ impl Reason {
         }
     }
 
-    /// The reason without the code and the blocker of a repair. The cause becomes the label.
+    /// Undoes `under_repair`: drops the code and the blocker of a repair, and makes the cause the
+    /// label again.
     #[must_use]
     pub fn without_repair(self) -> Self {
         let is_repair =
@@ -123,7 +128,7 @@ impl Reason {
     pub fn with_command(self, mirror: &str, topic: &str) -> Self {
         let complete = |text: &str| with_command(text, mirror, topic);
 
-        // A message that has one complete command stays as it is, in all of its parts.
+        // If any part of the message has a command with arguments, no part is changed.
         let message = self.message();
         if complete(&message) == message {
             return self;
@@ -146,7 +151,7 @@ impl Reason {
         })
     }
 
-    /// `None` also for a code of a later version.
+    /// Returns the code. `None` if there is none, or if only a later version knows it.
     pub const fn code(&self) -> Option<Code> {
         match self.label {
             Some(Label::Known(code) | Label::Inferred(code)) => Some(code),
@@ -163,8 +168,8 @@ impl Reason {
         self.code() == Some(code)
     }
 
-    /// True if a repair is running and needs no operator. A foreign writer does: it must be
-    /// stopped.
+    /// True if a repair is running and needs no operator. If another program that writes to the
+    /// destination topic has caused the divergence, an operator is needed to stop that program.
     pub fn is_repaired_automatically(&self) -> bool {
         let runs = matches!(
             self.code(),
@@ -211,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_repair_code_replaces_the_old_one_and_keeps_the_cause() {
+    fn a_new_repair_status_code_replaces_the_old_one_and_keeps_the_cause_of_the_divergence() {
         let difference = Reason::new(Code::DestinationAhead, "x");
         let waits = difference
             .clone()

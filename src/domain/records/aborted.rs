@@ -10,7 +10,7 @@ use crate::types::{BatchHeader, ProducerId};
 /// The aborted transactions of one response. Pass all its batches in order.
 #[derive(Debug, Default)]
 pub struct Aborted {
-    /// Transactions that begin later, in reverse order.
+    /// The aborted transactions that no batch has reached yet, with the highest first offset first.
     ahead: Vec<(ProducerId, i64)>,
     /// The producers whose aborted transaction has begun, and whose abort marker is still ahead.
     aborting: HashSet<ProducerId>,
@@ -72,7 +72,7 @@ mod tests {
         const DATA: i16 = BatchHeader::TRANSACTIONAL;
         const MARKER: i16 = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
         let aborted = |producer_id, first_offset| (ProducerId(producer_id), first_offset);
-        // Not in order, and 9 began before this response.
+        // The list is not in order, and the transaction of producer 9 began before this response.
         let list = vec![aborted(7, 20), aborted(9, 2), aborted(7, 10)];
         let mut state = Aborted::new(list);
         let steps = [

@@ -3,8 +3,9 @@
 //! offsets must be compared, who may have written them, and how the check can fail. The caller
 //! reads the logs.
 //!
-//! Records that were in the destination before this mirror started are *adopted*. A *turn* is a
-//! period during which a topic is mirrored in one direction.
+//! Records that were in the destination before this mirror started are *adopted*: they must match
+//! the source's, but may come from any producer. A *turn* is a period during which a topic is
+//! mirrored in one direction.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use crate::types::ProducerId;
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
 pub const COMPARED_OFFSETS: i64 = 1_000;
 
-// A failback must compare all offsets that appends without a replication wait may have left
-// unconfirmed.
+// Some appends are sent without waiting for replication, so the last offsets of a mirrored log may
+// hold misplaced records. The comparison in a failback must cover all of those offsets.
 const _: () = assert!(crate::append::unconfirmed::MAX_OFFSETS <= COMPARED_OFFSETS);
 
 /// Starts and ends of both logs. `_end` offsets are exclusive.
@@ -37,13 +38,14 @@ pub struct BothLogEnds {
 }
 
 /// Records that both logs have, because truemirror copied one log from the other earlier. Only the
-/// last [`COMPARED_OFFSETS`] of them are compared again. That is enough because the turn is
-/// recorded with both topic ids, and a log changes only at its end.
+/// last [`COMPARED_OFFSETS`] of them are compared again. That is enough because a log changes only
+/// at its end, and the state topic stores each turn with both topic ids, which reveals a recreated
+/// topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommonRecords {
     /// Both logs have the same records below this offset; 0 if unknown.
     pub below: i64,
-    /// The newest turn copied the destination to the source.
+    /// The newest turn ran in the opposite direction, from this mirror's destination to its source.
     pub from_destination: bool,
     /// The newest turn between both topics. See [`history`](crate::failback::history).
     pub fact: Option<AuthoredTurn>,
@@ -53,8 +55,9 @@ pub struct CommonRecords {
 }
 
 impl CommonRecords {
-    /// Raises the source's start to the destination's, if only the destination's own retention has
-    /// removed the earlier records. Any other removal stays visible, and [`judge_ends`] rejects it.
+    /// Returns `ends` with the source's start raised to the destination's, if the destination's own
+    /// retention may have removed the earlier records between two turns. After any other removal
+    /// the starts still differ, and [`judge_ends`] rejects that.
     pub fn without_removed(self, ends: BothLogEnds) -> BothLogEnds {
         let start = ends.destination_log_start_offset;
         if start > self.removable_below() {
@@ -66,7 +69,8 @@ impl CommonRecords {
         }
     }
 
-    /// The first offset to compare in logs that are to be compared from `from` to `end`.
+    /// Returns the offset at which a comparison of the offsets from `from` to `end` really has to
+    /// begin. Records known to be common are skipped, except for the last `COMPARED_OFFSETS`.
     pub fn compared_from(self, from: i64, end: i64) -> i64 {
         from.max(self.below.min(end).saturating_sub(COMPARED_OFFSETS))
     }
@@ -76,7 +80,7 @@ impl CommonRecords {
 /// (`mirror.policy.on_gap`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnGap {
-    /// Fill their offsets and warn.
+    /// Fill their offsets with placeholder records, and warn.
     #[default]
     Fill,
     /// The partition becomes FAILED.
@@ -95,11 +99,11 @@ pub enum InitialCheck {
         /// First common offset.
         from: i64,
     },
-    /// The copy cannot continue.
+    /// Mirroring cannot continue.
     Stop(AlignFailure),
 }
 
-/// Why a copy cannot continue.
+/// Why a partition cannot be mirrored into the destination's existing log.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AlignFailure {
     /// The destination has records of another program, and the source no longer has these offsets.
@@ -191,7 +195,8 @@ pub enum AlignFailure {
          destination topic and run truemirror recover"
     )]
     TooManyKeys,
-    /// Another producer wrote equal records above ours.
+    /// Another producer has written records after those of this mirror. They equal the source's,
+    /// but only this mirror may write there.
     #[error(
         "destination changed by another writer at offset {offset}: producer id {producer_id} \
          wrote the batch there, not this mirror; stop the program that writes there"
@@ -204,13 +209,13 @@ pub enum AlignFailure {
     },
 }
 
-/// After an election, a source can again show records that the previous leader had deleted.
-/// Followers learn of a new log start offset with their next fetch, so that resolves within this
-/// time.
+/// After a leader election, the source can again show records that the previous leader had deleted.
+/// Followers learn of a new log start offset with their next fetch, so the records disappear again
+/// within this time.
 const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
 impl AlignFailure {
-    /// The failure with its code.
+    /// Converts the failure into a `Reason` with the matching code.
     #[doc(hidden)]
     pub fn reason(&self) -> Reason {
         let code = match self {
@@ -313,7 +318,8 @@ impl Ownership {
         }
     }
 
-    /// Batches below this recorded offset count as adopted, regardless of their producer.
+    /// Sets the offset, from the state topic, at which this mirror began to write. Batches below it
+    /// count as adopted, regardless of their producer.
     pub fn adopted_below(self, offset: Option<i64>) -> Self {
         Self {
             own_from: offset,
@@ -365,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_higher_log_start_of_a_mirrored_log_is_retried_and_only_for_a_minute() {
+    fn a_destination_log_starting_after_the_source_is_retried_for_a_minute_if_mirrored_before() {
         let missing = AlignFailure::BeginningMissing {
             source_start: 3,
             destination_start: 5,
@@ -386,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn log_ends_decide_without_a_comparison_where_possible() {
+    fn start_and_end_offsets_decide_whether_the_records_of_both_logs_must_be_compared() {
         use AlignFailure::{Ahead, BeginningMissing};
         use InitialCheck::{Below, Compare, Empty, Stop};
         for (source, destination, verdict) in [
@@ -441,7 +447,7 @@ mod tests {
             from_destination,
             ..CommonRecords::default()
         };
-        // (shared below, first offset, end, first compared offset)
+        // (common records below, first offset, end, first compared offset)
         for (below, from, end, wanted) in [
             (0, 0, 5_000, 0),
             (4_000, 0, 5_000, 3_000),
@@ -497,7 +503,8 @@ mod tests {
 
     #[test]
     fn client_records_between_two_periods_of_mirroring_are_accepted() {
-        // Our first turn, clients after its stop, and our second turn from offset 2 on.
+        // Offset 0 is from our first turn, offset 1 from a client after mirroring was stopped, and
+        // our second turn begins at offset 2.
         let mut ownership = Ownership::new(vec![OURS]).adopted_below(Some(2));
         for (offset, producer_id) in [(0, OURS), (1, THEIRS), (2, OURS)] {
             assert_eq!(ownership.see(offset, producer_id), Ok(()));

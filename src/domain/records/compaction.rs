@@ -1,15 +1,16 @@
 //! Determines up to which offset the log cleaner may have removed records from a partition. Below
 //! that offset, a comparison of source and destination must tolerate missing records.
 //!
-//! Kafka keeps the holes in a log when `cleanup.policy` changes from `compact` to `delete`, and
-//! each replica has cleaned at different times. The current policy then does not explain them, so a
-//! *note* in the state topic remembers the earlier one. The note is *open* while the topic is
-//! compacted. After the change it is *closed*, and has the source's end offsets at that time.
+//! Offsets that compaction has emptied stay empty when `cleanup.policy` changes from `compact` to
+//! `delete`, and each replica has cleaned at different times. The current policy then does not
+//! explain the missing records, so a *note* in the state topic remembers the earlier one. The note
+//! is *open* while the topic is compacted. After the change it is *closed*, and has the source's
+//! end offsets at that time.
 
 use super::align::CommonRecords;
 use crate::state_topic::compaction::Compaction;
 
-/// The bound of a topic that is still compacted.
+/// The result of `compacted_below` for a topic that is still compacted.
 pub const ALL_OFFSETS: i64 = i64::MAX;
 
 /// The notes about the compaction of one topic, from the state topics of both clusters.
@@ -25,8 +26,9 @@ impl CompactionNotes {
     /// Below this offset a cleaner may have removed records from either log of the partition. 0 if
     /// the topic was never seen compacted.
     pub fn compacted_below(&self, partition: i32, common: CommonRecords) -> i64 {
-        // A stopped or deleted mirror does not close its note. So that note counts only for the
-        // offsets that were mirrored earlier.
+        // A mirror that was stopped or deleted never closes its note. So another mirror's open note
+        // counts only for the offsets from earlier periods of mirroring (*turns*), not for all
+        // offsets.
         let end_of_earlier_turns = match (common.running(), common.fact) {
             (Some(running), _) => running.written_from,
             (None, Some(stopped)) => stopped.history.log_end.unwrap_or(common.below),
@@ -62,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_note_applies_in_both_directions_until_both_topics_are_replaced() {
+    fn a_topic_is_remembered_as_compacted_in_both_directions_until_both_topics_are_replaced() {
         let none = TopicId::default();
         for (noted, asked, counts) in [
             ([A, B], [A, B], true),

@@ -33,7 +33,8 @@ pub enum Action {
         /// Position in the list that was planned.
         index: usize,
     },
-    /// Fill the offsets up to this one: consumers of the source see no records there.
+    /// Write fillers up to `end_offset`, because consumers of the source see no records at these
+    /// offsets.
     Fill {
         /// The next offset after the fill.
         end_offset: i64,
@@ -203,19 +204,19 @@ mod tests {
     }
 
     #[test]
-    fn committed_transactions_are_appended_and_their_markers_filled() {
+    fn committed_transactions_are_appended_and_their_markers_replaced_by_placeholders() {
         let commit = flagged(4, 1, CONTROL);
         check(
             0,
             &[flagged(0, 4, TRANSACTIONAL), commit, batch(5, 2)],
             &[append(0), filled(5), append(2)],
         );
-        // Adjacent markers become one hole.
+        // Adjacent transaction markers are merged into one `Fill`.
         check(4, &[commit, flagged(5, 1, CONTROL)], &[filled(6)]);
     }
 
     #[test]
-    fn aborted_transactions_become_fillers_and_interleaved_commits_are_copied() {
+    fn aborted_transactions_become_placeholders_and_interleaved_committed_ones_are_copied() {
         let batches = [
             of(1, flagged(0, 3, TRANSACTIONAL)),
             of(2, flagged(3, 2, TRANSACTIONAL)),
@@ -232,7 +233,8 @@ mod tests {
             ),
             "the producer's next transaction is another one"
         );
-        // From the middle of the aborted one, with the same list.
+        // A response that starts in the middle of the aborted transaction, and lists it in the same
+        // way.
         assert_eq!(
             plan_all(6, &batches[2..4], &[(1, 0)], &[1]),
             (vec![filled(9)], None)
@@ -240,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_from_compaction_are_filled() {
+    fn offsets_emptied_by_compaction_are_filled_with_placeholders() {
         let holed = BatchHeader {
             record_count: 3,
             ..batch(4, 5)
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_codec_ends_the_plan_and_reports_its_offset() {
+    fn batches_are_copied_only_up_to_an_unknown_codec_whose_offset_is_reported() {
         let failure = PlanFailure::UnknownCodec {
             offset: 4,
             codec: 7,
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_covers_every_offset_once_from_its_cursor_on() {
+    fn the_actions_for_a_fetch_response_cover_every_offset_exactly_once() {
         // Every short combination of lengths, gaps and flags.
         for code in 0..4_096_i32 {
             let mut base = 0;

@@ -7,7 +7,7 @@ use std::ops::Range;
 /// Target size of a sample.
 pub const SAMPLE_BYTES: u64 = 1 << 20;
 
-/// Offsets of a partition's first sample, before the size of its records is known.
+/// The number of offsets in a partition's first sample, before the size of its records is known.
 const FIRST_SAMPLE: i64 = 1_000;
 
 /// Maximum number of offsets of a sample.
@@ -24,8 +24,9 @@ struct ComparedRange {
 }
 
 impl ComparedRange {
-    /// The part inside `bounds`. Assumes that the offsets outside were the compared ones, so that
-    /// the count is never too high.
+    /// Returns the part of this range inside `bounds`. It is not known which of its offsets were
+    /// compared. So all offsets outside are assumed to be among them, which keeps the count from
+    /// ever being too high.
     fn inside(&self, bounds: &Range<i64>) -> Option<Self> {
         let offsets = self.offsets.start.max(bounds.start)..self.offsets.end.min(bounds.end);
         let outside = length(&self.offsets).saturating_sub(length(&offsets));
@@ -42,10 +43,11 @@ fn length(offsets: &Range<i64>) -> i64 {
 /// oldest with each sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
+    /// The contiguous range that the latest samples have found equal.
     equal: Option<Range<i64>>,
     /// Earlier samples, by offset. They can overlap `equal`, but not each other.
     earlier: Vec<ComparedRange>,
-    /// Offsets of the next sample.
+    /// The number of offsets in the next sample.
     count: i64,
 }
 
@@ -65,7 +67,8 @@ impl Verified {
         self.equal.as_ref().map(|equal| equal.end)
     }
 
-    /// How many of 10,000 offsets of `log` were found equal, rounded down.
+    /// Returns the share of the offsets of `log` that were found equal, in parts per 10,000,
+    /// rounded down.
     pub fn share(&self, log: &Range<i64>) -> i16 {
         let ranges = self.compared_ranges().into_iter();
         let inside = ranges.filter_map(|range| range.inside(log));
@@ -95,8 +98,8 @@ impl Verified {
         below.chain([newest]).chain(above).collect()
     }
 
-    /// Remembers `equal` before a sample that does not touch it. If there are too many ranges, the
-    /// oldest two become one, with the sum of their counts.
+    /// Moves `equal` into `earlier`, because a sample that does not adjoin it is about to replace
+    /// it. If there are too many ranges, the oldest two become one, with the sum of their counts.
     fn set_aside(&mut self) {
         self.earlier = self.compared_ranges();
         while self.earlier.len() > MAX_RANGES {
@@ -163,7 +166,8 @@ impl Allowance {
         self.hundredths / 100 >= SAMPLE_BYTES
     }
 
-    /// Subtracts read bytes. An overdue sample can exceed the budget.
+    /// Subtracts the bytes that were read, down to 0. They can exceed the budget, because a sample
+    /// that is overdue is taken regardless.
     pub fn spend(&mut self, bytes: u64) {
         self.hundredths = self.hundredths.saturating_sub(bytes.saturating_mul(100));
     }

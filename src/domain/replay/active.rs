@@ -1,16 +1,18 @@
-//! `truemirror replay` sends rescued records to the cluster that clients are using. This file
-//! determines that cluster for a mirror that has no reverse mirror configured as its pair. For a
-//! pair, `failback::planner` decides.
+//! `truemirror replay` sends records that were saved from a diverged standby to the cluster that
+//! clients are using. This file determines that cluster for a mirror without a *pair*, a configured
+//! mirror in the opposite direction. For a pair, `failback::planner` decides.
 
 use crate::failback::history::{Author, AuthoredTurn};
 use crate::failback::snapshot::Direction;
 use crate::state_topic::state::DesiredState;
 
-/// The cluster that clients use for a topic. `desired` is the state of the topic in this mirror.
+/// Returns the cluster that clients use for a topic. `desired` is the state that the operator wants
+/// for the topic in this mirror.
 ///
-/// A stopped topic does not prove that clients use the destination: a manual failback may have
-/// moved them since. The `newest` turn, the last period of mirroring between the two topics, shows
-/// that.
+/// That mirroring of a topic was stopped does not prove that clients use the destination, because a
+/// manual failback may have moved them since. So `newest` decides, the last period of mirroring
+/// between the two topics: clients use its source while it runs, and its destination once it has
+/// stopped.
 pub fn direction_without_pair(
     desired: Option<DesiredState>,
     newest: Option<AuthoredTurn>,

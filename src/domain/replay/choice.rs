@@ -1,6 +1,7 @@
-//! Decides which rescue topics `truemirror replay` skips, and why. A rescue topic holds records
-//! that a repair removed from the standby, and a replay sends them to the active cluster. Risky
-//! ones, such as Kafka Streams changelogs, are replayed only if the operator names them.
+//! Decides which rescue topics `truemirror replay` skips, and why. A *rescue topic* holds the
+//! records that only a diverged standby had, saved before a *repair* removed them there. A replay
+//! sends them to the active cluster. Risky ones, such as Kafka Streams changelogs, are replayed
+//! only if the operator names them.
 
 use std::fmt;
 
@@ -13,6 +14,7 @@ pub enum SelectedBy {
     Pattern,
     /// The name of the topic whose records it has.
     TopicName,
+    /// The name of the rescue topic itself.
     OwnName,
 }
 
@@ -22,15 +24,16 @@ pub enum Handled {
     NotYet,
     /// A replay has started, but the journal of its progress is lost.
     Unknown,
-    /// An operator has dismissed it with `recover`.
+    /// An operator has dismissed it with `truemirror recover`.
     Acknowledged,
     Replayed,
-    /// Its records were saved before the repair was approved, and none was removed from their
-    /// topic.
+    /// Its records were saved while the repair was waiting for approval, but none was removed from
+    /// the original topic after all.
     Redundant,
     /// It has the records of a topic that was deleted and recreated.
     OldRecords {
-        /// The topic has no other rescue topic, so its name can only mean this one.
+        /// The original topic has no other rescue topic, so selecting by that topic's name can only
+        /// mean this one.
         is_only_one: bool,
     },
 }
@@ -72,7 +75,7 @@ impl fmt::Display for LeftOut {
     }
 }
 
-/// The harm of old records in an internal topic.
+/// Describes the harm of replaying old records into an internal topic of this application.
 const fn harm(application: Application) -> &'static str {
     match application {
         Application::Streams => {

@@ -1,14 +1,16 @@
 //! Decides whether retention would delete a record that `truemirror replay` resends before
 //! consumers can read it, and computes the `retention.ms` that would keep it.
 //!
-//! A replayed record keeps its timestamp, and a broker deletes a segment by its newest timestamp.
-//! The commit marker does not protect the record, because it can begin the next segment.
+//! A replayed record keeps its old timestamp, and a broker deletes a segment by its newest
+//! timestamp. The marker that commits the replay's transaction has a current timestamp, but does
+//! not protect the record, because it can land in the next segment.
 
 use std::time::Duration;
 
 use crate::topics::desired::Values;
 
-/// Consumers get at least this time, or a quarter of a shorter retention.
+/// Consumers must have at least this long to read a replayed record, or a quarter of the retention
+/// if that is shorter.
 const READING_TIME: Duration = Duration::from_secs(3_600);
 
 /// The `retention.ms` of a topic that deletes records by their producers' timestamps.
@@ -40,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_needs_a_longer_retention_shortly_before_it_expires() {
+    fn resending_a_record_that_is_about_to_expire_needs_a_longer_retention() {
         const DAY: i64 = 86_400_000;
         for (policy, timestamps, retention, age, expected) in [
             ("delete", "CreateTime", 60_000, 70_000, Some(86_470_000)),

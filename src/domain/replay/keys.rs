@@ -9,8 +9,8 @@ use std::hash::{DefaultHasher, Hasher};
 /// The size of a [`RescuedKeys`] filter. With a million keys, its false positive rate is 1.5%.
 const FILTER_BYTES: usize = 8 << 20;
 
-/// The keys of a rescue topic, as a Bloom filter with one hash function. It saves a replay from
-/// remembering every key of the active log.
+/// The keys of the rescued records, as a Bloom filter with one hash function. It saves a replay
+/// from remembering every key in the active cluster's log.
 #[derive(Debug)]
 pub struct RescuedKeys {
     bits: Vec<u8>,
@@ -68,7 +68,7 @@ struct NewerRecord {
 }
 
 /// The keys that clients have written to one partition since the failover. Pass it the records of
-/// the active log in order.
+/// the active cluster's log in order.
 #[derive(Debug)]
 pub struct NewerKeys<'r> {
     rescued: &'r RescuedKeys,
@@ -83,7 +83,8 @@ impl<'r> NewerKeys<'r> {
         }
     }
 
-    /// The active log has a value or a tombstone of a client at `offset`.
+    /// Called for a value or tombstone that a client has written at `offset` of the active
+    /// cluster's log.
     pub fn written_by_client(&mut self, key: &[u8], offset: i64) {
         if !self.rescued.may_have(key) {
             return;
@@ -98,14 +99,15 @@ impl<'r> NewerKeys<'r> {
         self.records.insert(key.into(), record);
     }
 
-    /// The next record of the active log is one that a replay has sent.
+    /// Called for a record in the active cluster's log that a replay has sent.
     pub fn written_by_replay(&mut self, key: &[u8]) {
         if let Some(record) = self.records.get_mut(key) {
             record.is_overwritten = true;
         }
     }
 
-    /// The record at `offset` is in the rescue topic too, so it is older than the failover.
+    /// Called if the client's record at `offset` is among the rescued records too. It is then older
+    /// than the failover, and no longer counts as newer.
     pub fn was_rescued(&mut self, key: &[u8], offset: i64) {
         let last = self.records.get(key);
         if last.is_some_and(|last| last.offset == offset) {
@@ -122,7 +124,8 @@ impl<'r> NewerKeys<'r> {
         true
     }
 
-    /// The number of keys that have kept their newer record against a rescued one.
+    /// Returns the number of keys for which a rescued record was skipped, and whose newer value
+    /// still stands.
     pub fn kept(&self) -> usize {
         let is_kept = |record: &&NewerRecord| record.has_blocked_replay && !record.is_overwritten;
         self.records.values().filter(is_kept).count()
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rescued_record_is_skipped_only_if_a_client_wrote_its_key_after_the_failover() {
+    fn a_record_lost_in_a_failover_is_not_resent_if_a_client_has_since_written_its_key() {
         let rescued = rescued(&[b"newer", b"replayed", b"common", b"both", b"untouched"]);
         let mut keys = NewerKeys::new(&rescued);
         keys.written_by_client(b"common", 10);
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_reported_if_a_replayed_record_follows_its_last_client_record() {
+    fn a_key_is_reported_if_a_resent_old_record_lands_after_its_last_client_record() {
         let rescued = rescued(&[b"raced", b"written again", b"later"]);
         let mut keys = NewerKeys::new(&rescued);
         keys.written_by_client(b"raced", 20);

@@ -1,6 +1,7 @@
-//! The decisions of `truemirror replay`, which sends the records that a repair saved in a rescue
-//! topic to the active cluster: where to send them, which to skip, and what to warn about. The
-//! `rescue` crate reads and sends the records.
+//! The decisions of `truemirror replay`: where to send records, which to skip, and what to warn
+//! about. The command sends to the active cluster the records that only a diverged standby had,
+//! which were saved to a *rescue topic* before they were removed there. The `rescue` crate reads
+//! and sends the records.
 
 pub mod active;
 pub mod choice;

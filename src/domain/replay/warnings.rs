@@ -1,7 +1,8 @@
-//! `truemirror replay` resends records that were lost in a failover. In a compacted topic it must
-//! not overwrite a key that clients have written since, so it looks for those keys in the active
-//! log. This file lists the warnings for when that log may no longer show all of them, for example
-//! because tombstones have expired.
+//! `truemirror replay` resends *rescued* records: those that were lost in a failover, and later
+//! saved from the old cluster. In a compacted topic it must not overwrite a key that clients have
+//! written since, so it looks for those keys in the *active log*, the partition on the cluster that
+//! clients use now. This file lists the warnings for when that log may no longer show all of them,
+//! for example because tombstones have expired.
 
 use std::fmt;
 use std::time::Duration;
@@ -44,7 +45,8 @@ impl fmt::Display for ReplayWarning {
 pub struct RecordedStop {
     /// The end of the copied records of the partition.
     pub offset: i64,
-    /// The time of the last command that moved clients there. Only a pair of mirrors records it.
+    /// The time of the last switch or failover command that moved clients there. It is stored only
+    /// if mirrors are configured in both directions.
     pub time_ms: Option<i64>,
 }
 
@@ -52,7 +54,8 @@ pub struct RecordedStop {
 #[derive(Clone, Copy, Debug)]
 pub struct DivergencePoint {
     pub stop: Option<RecordedStop>,
-    /// The lowest old offset of a rescued record, and the timestamp of that record.
+    /// The lowest offset that a rescued record had on the old cluster, and the timestamp of that
+    /// record.
     pub first_rescued_offset: i64,
     pub first_rescued_ms: i64,
     /// The first offset of the active log with a later timestamp than that record.
@@ -62,7 +65,8 @@ pub struct DivergencePoint {
 }
 
 impl DivergencePoint {
-    /// The stop of the failover. A stop after the first rescued record belongs to a later switch.
+    /// Returns `stop` if it belongs to the failover that lost the records. If its offset is after
+    /// the first rescued record, it belongs to a later switch.
     fn failover(&self) -> Option<RecordedStop> {
         let stop = self.stop?;
         (stop.offset <= self.first_rescued_offset).then_some(stop)
@@ -75,7 +79,8 @@ impl DivergencePoint {
         failover.map_or(self.first_rescued_offset, |stop| stop.offset)
     }
 
-    /// `tombstones_kept` is the `delete.retention.ms` of the active topic.
+    /// Returns the warnings that apply to this partition. `tombstones_kept` is the
+    /// `delete.retention.ms` of the active topic.
     pub fn doubts(&self, tombstones_kept: Duration, now_ms: i64) -> Vec<ReplayWarning> {
         let mut doubts = Vec::new();
         let is_before_rescued = |offset| offset < self.first_rescued_offset;
@@ -97,9 +102,11 @@ impl DivergencePoint {
         doubts
     }
 
-    /// The maximum age of a tombstone written since the failover. Either timestamp can be later
-    /// than the failover: repeating the command updates its time, and clients may have stayed on
-    /// the old cluster. So the earlier one counts. A time in the future proves nothing.
+    /// Returns the maximum age of a tombstone written since the failover, or `None` if it is
+    /// unknown. The time of the failover is estimated from that of the command and that of the
+    /// first rescued record. Either can be too late: repeating the command updates its time, and
+    /// clients may have kept writing to the old cluster. So the earlier one counts. A time in the
+    /// future proves nothing.
     fn age(&self, now_ms: i64) -> Option<Duration> {
         let age_of = |time_ms: i64| u64::try_from(now_ms.checked_sub(time_ms)?).ok();
         let of_record = age_of(self.first_rescued_ms)?;
@@ -130,14 +137,14 @@ mod tests {
     }
 
     #[test]
-    fn newer_records_begin_at_the_failover_or_else_at_the_first_rescued_offset() {
+    fn records_count_as_newer_from_the_failover_offset_or_else_from_the_first_lost_record() {
         for (stop, offset) in [(stop(100, None), 100), (stop(150, None), 105), (None, 105)] {
             assert_eq!(DivergencePoint { stop, ..RECENT }.offset(), offset);
         }
     }
 
     #[test]
-    fn warns_if_the_active_log_may_no_longer_show_a_newer_record() {
+    fn warns_if_the_active_cluster_may_no_longer_show_a_record_written_after_the_failover() {
         type Change = fn(&mut DivergencePoint);
         let cases: [(Change, &[ReplayWarning]); 11] = [
             (|_| {}, &[]),

@@ -28,8 +28,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Marks the stopped topics of a mirror as ended, because its source cluster was rebuilt. Their
-    /// write fences disappeared with the old cluster.
+    /// Marks the topics whose mirroring this mirror has stopped as ended, so that their state
+    /// records are removed. This is done when the source cluster was rebuilt: the ACLs that denied
+    /// writes to these topics there disappeared with the old cluster.
     #[doc(hidden)]
     pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
         for (topic, record) in &self.all_topics(mirror) {

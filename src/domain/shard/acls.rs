@@ -10,9 +10,9 @@ use crate::access::acls::AclRule;
 use crate::state_topic::values::{CopiedAclValue, StateKey, StateValue};
 
 impl Shard {
-    /// The recorded ACLs of a mirror.
+    /// Returns the ACLs that the state topic lists as copied by this mirror.
     pub fn copied_acls(&self, mirror_name: &Arc<str>) -> impl Iterator<Item = &AclRule> {
-        // ACLs are the last keys.
+        // The keys of copied ACLs sort after all other keys, so the search runs from the end.
         let keys = self.values.keys().rev();
         keys.map_while(|key| match key {
             StateKey::CopiedAcl { mirror, rule } => Some((mirror, rule)),
@@ -24,7 +24,8 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// The recorded ACLs of a mirror, without changes of this draft.
+    /// Returns the ACLs that the state topic lists as copied by this mirror, without the changes of
+    /// this draft.
     pub fn copied_acls(&self, mirror: &Arc<str>) -> BTreeSet<AclRule> {
         self.shard.copied_acls(mirror).cloned().collect()
     }
@@ -51,8 +52,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Removes the records of these ACLs. No mirror deletes an ACL without a record, so the caller
-    /// passes only ACLs that are gone or should stay permanently.
+    /// Removes the state records of these ACLs. No mirror deletes an ACL that has no state record,
+    /// so the caller passes only ACLs that are gone or should stay permanently.
     pub fn forget_acls(&mut self, mirror: &Arc<str>, rules: impl IntoIterator<Item = AclRule>) {
         for rule in rules {
             let mirror = Arc::clone(mirror);

@@ -10,7 +10,9 @@ use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
 
 impl Draft<'_> {
-    /// Records the log starts of a stopped topic, once for each stop.
+    /// Adds the log start offsets of a topic to the pending changes of the state topic. Does
+    /// nothing unless mirroring of the topic is stopped, and stores them only once each time that
+    /// it is stopped.
     #[doc(hidden)]
     pub fn note_active_from(
         &mut self,

@@ -1,5 +1,6 @@
-//! Reads and writes the `Commands` records in a state topic partition. For a pair of mirrors, each
-//! site stores its last switch or failover command per topic, and the last one it accepted from the
+//! Reads and writes the `Commands` records in a state topic partition. `Shard` is the content of
+//! that partition, and `Draft` its pending changes. Where mirrors run in both directions, each site
+//! stores its last switch or failover command per topic, and the last one it accepted from the
 //! other site. Together they determine the mirroring direction. `promotions` and
 //! `failback::planner` decide their content.
 //!
@@ -33,8 +34,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the command records of a deleted mirror. It will not mirror again, and its stopped
-    /// topics keep a record of their own (see [`Draft::forget_mirror`]).
+    /// Removes the command records of a deleted mirror. They are no longer needed: it will not
+    /// mirror again, and each topic that it has stopped mirroring keeps a separate state record
+    /// (see [`Draft::forget_mirror`]).
     pub(super) fn remove_commands(&mut self, mirror: &Arc<str>) {
         let all_keys = self.shard.commands.keys().chain(self.commands.keys());
         let keys: Vec<_> = all_keys
@@ -46,8 +48,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Records that the config overrides of a mirrored topic are applied, unless the topic has been
-    /// stopped meanwhile.
+    /// Notes in the topic's command record that the config overrides of a mirrored topic were
+    /// applied in this turn, unless mirroring of the topic has been stopped meanwhile.
     #[doc(hidden)]
     pub fn note_held(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let Some(record) = self.topic(mirror, topic).filter(|record| record.is_held()) else {
@@ -67,12 +69,12 @@ impl Draft<'_> {
         self.set_commands(key, Some(held));
     }
 
-    /// Applies each update whose record has not changed since it was planned. A changed record can
-    /// have a later command, which the update would overwrite.
+    /// Applies each update whose command record has not changed since the update was planned. A
+    /// changed record can have a later command, which the update would overwrite.
     #[doc(hidden)]
     pub fn update_commands(&mut self, mirror: &Arc<str>, updates: Vec<Update>) {
-        // Deleting a mirror removes its command records only once, so a later record would stay in
-        // the state topic.
+        // Nothing is written for a mirror that is deleted or being deleted. Its command records are
+        // removed only once, so one written later would stay in the state topic.
         if self.mirror(mirror).is_none_or(|mirror| mirror.deleting) {
             return;
         }
@@ -86,8 +88,9 @@ impl Draft<'_> {
     }
 
     /// Removes the command records of topics that no longer exist: a command belongs to one topic,
-    /// and must not set the direction of a new topic with the same name. A record stays if it has
-    /// changed or if the mirror has the name again, because it may then be about the new topic.
+    /// and must not set the direction of a new topic with the same name. A command record stays if
+    /// it has changed, or if the mirror again has a topic of that name, because it may then be
+    /// about the new topic.
     #[doc(hidden)]
     pub fn forget_commands(&mut self, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) {
         for (topic, old) in topics {

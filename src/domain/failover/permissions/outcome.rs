@@ -34,6 +34,7 @@ pub enum PermissionWarning {
 pub(super) enum PermissionChange {
     /// The source denies the operation.
     Unused,
+    /// Both clusters allow the operation.
     Kept,
     Uncertain(PermissionWarning),
     /// The source allows the operation, and the destination denies it from every host.
@@ -41,7 +42,7 @@ pub(super) enum PermissionChange {
 }
 
 impl PermissionChange {
-    /// True if no client loses the operation in a switch.
+    /// True if no client loses the permission for the operation in a switch.
     pub(super) const fn is_safe(self) -> bool {
         matches!(self, Self::Unused | Self::Kept)
     }
@@ -50,7 +51,7 @@ impl PermissionChange {
 pub(super) struct PermissionsOnBoth<'a> {
     principal: &'a str,
     permissions: BySide<EffectivePermissions<'a>>,
-    /// One origin for each set of clients that the ACLs distinguish.
+    /// One sample address for each set of clients that the hosts in the ACLs distinguish.
     origins: BTreeSet<Origin>,
 }
 
@@ -96,7 +97,8 @@ impl<'a> PermissionsOnBoth<'a> {
         }
     }
 
-    /// The first of these operations that the principal may lose.
+    /// Returns the first of these operations that the principal may no longer be allowed on the
+    /// destination.
     pub(super) fn first_loss(&self, operations: &[Operation]) -> Option<Operation> {
         let mut operations = operations.iter().copied();
         operations.find(|operation| !self.outcome(*operation).is_safe())
@@ -108,7 +110,8 @@ impl<'a> PermissionsOnBoth<'a> {
         self.origins.iter().map(decision).min() == Some(Decision::Allowed)
     }
 
-    /// The ACLs of the source that allow the operation to the principal by its name.
+    /// Returns the ACLs of the source that allow the operation to the principal by its name, rather
+    /// than through `User:*`.
     pub(super) fn own_grants(&self, operation: Operation) -> Vec<&'a AclRule> {
         let entries = self.permissions.source.entries.iter().copied();
         entries
@@ -126,8 +129,9 @@ impl<'a> PermissionsOnBoth<'a> {
         self.principal != EVERYBODY && entries.all(|entry| &*entry.rule.principal == EVERYBODY)
     }
 
-    /// Brokers before Kafka 4.4 accept an ACL for a network, but match no client with it. Brokers
-    /// do not report their version.
+    /// True if the destination allows the operation only through an ACL whose host is a network
+    /// range. Brokers before Kafka 4.4 accept such an ACL, but match no client with it. Brokers do
+    /// not report their version, so it is unknown whether the ACL works.
     fn needs_network(&self, operation: Operation) -> bool {
         let permissions = &self.permissions.destination;
         let has_network = permissions.entries.iter().any(|entry| {
@@ -137,7 +141,8 @@ impl<'a> PermissionsOnBoth<'a> {
     }
 }
 
-/// A client looks up the leader or the coordinator before it reads or writes. That needs Describe,
+/// Decides whether a client at `origin` can perform the operation. A client looks up the partition
+/// leader or its group or transaction coordinator before it reads or writes. That needs Describe,
 /// which an ACL can deny on its own.
 fn decide(
     permissions: &EffectivePermissions<'_>,

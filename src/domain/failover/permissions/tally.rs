@@ -32,7 +32,7 @@ pub struct PermissionComparison {
     pub topics_without_client: BTreeSet<Arc<str>>,
 }
 
-/// The part of a [`PermissionComparison`] in which a loss appears.
+/// The field of a [`PermissionComparison`] in which a lost permission is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LostPermission {
     Refused,
@@ -40,7 +40,8 @@ pub(super) enum LostPermission {
     Uncertain(PermissionWarning),
 }
 
-/// A permission that at least one client of each topic in use needs.
+/// A kind of permission without which a topic cannot be used: reading it, writing to it, or using a
+/// consumer group. At least one client of each topic in use needs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
     Read,
@@ -48,7 +49,8 @@ pub(super) enum Need {
     Group,
 }
 
-/// A denied permission whose principal may or may not be a client of the topics.
+/// A permission that the destination denies, and that the source grants broadly, for example to
+/// `User:*`. The ACLs therefore do not show whether the principal really is a client of the topics.
 pub(super) struct CommonLoss {
     pub(super) need: Need,
     pub(super) needed_acl: AclRule,
@@ -63,11 +65,14 @@ struct PendingMissingAccess {
 
 #[derive(Default)]
 pub(super) struct Tally {
+    /// The missing access found so far, by the way in which it is reported.
     gaps: BTreeMap<LostPermission, PendingMissingAccess>,
     common_losses: Vec<CommonLoss>,
-    /// The topics in which some application may keep what it needs.
+    /// For each kind of permission, the topics in which some application may still have it on the
+    /// destination.
     kept: BTreeMap<Need, IndexSet>,
-    /// The topics that have an application, or are open to all at the destination.
+    /// The topics that some application can use on the source, or that the destination opens to
+    /// everybody. All others are reported in `topics_without_client`.
     accounted: IndexSet,
 }
 
@@ -107,8 +112,9 @@ impl Tally {
     }
 
     pub(super) fn finish(mut self, topics: &Names<'_>) -> PermissionComparison {
-        // If no principal keeps a permission, the real clients lose it, whoever they are. Otherwise
-        // the principals that keep it may be the real clients.
+        // The ACLs do not show who the real clients are. If no principal keeps the permission for a
+        // topic, they certainly lose it, which is a denial. Otherwise they may be among the
+        // principals that keep it, so this is only a warning.
         for lost in std::mem::take(&mut self.common_losses) {
             let kept = self.kept.entry(lost.need).or_default().split(&lost.topics);
             if !kept.unmarked.is_empty() {

@@ -11,7 +11,8 @@ use crate::access::acls::AclRule;
 use crate::access::authorizer::{Acls, Decision, Settings, example_rules};
 use crate::access::hosts::Origin;
 
-/// The word `hidden` or `open` gives the value of `allow.everyone.if.no.acl.found`.
+/// Builds an authorizer from ACLs in text form. A first entry of `hidden` or `open` says that
+/// `allow.everyone.if.no.acl.found` is unknown or true.
 fn authorizer(text: &str) -> Authorizer {
     let without_acl = match text.split(',').next() {
         Some("hidden") => Decision::Unknown,
@@ -27,7 +28,8 @@ fn authorizer(text: &str) -> Authorizer {
     }
 }
 
-/// truemirror is `tm`, `idle` is ignored, and `lost` has no credentials on the destination.
+/// Compares the ACLs of both clusters for these topics. The user `tm` is truemirror itself, the
+/// comparison ignores the user `idle`, and the user `lost` has no credentials on the destination.
 fn compare_on(
     source: &str,
     destination: &str,
@@ -55,7 +57,7 @@ fn denied_permissions(comparison: PermissionComparison) -> Vec<AclRule> {
 }
 
 #[test]
-fn losing_a_named_permission_or_one_that_nobody_keeps_is_reported_as_denied() {
+fn losing_a_permission_granted_by_name_or_kept_by_no_principal_is_reported_as_denied() {
     for (source, destination, missing) in [
         ("a write t1", "", "a write t1"),
         ("a all t+", "a read *", "a write t+"),
@@ -215,7 +217,7 @@ fn consumes(authorizer: &Authorizer, user: &str, origin: Origin, topic: &str, gr
 
 proptest! {
     #[test]
-    fn every_consumer_that_would_be_denied_has_a_finding(
+    fn every_consumer_that_the_destination_would_deny_is_reported(
         source in any_acls(),
         destination in any_acls(),
     ) {
