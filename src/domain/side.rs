@@ -43,7 +43,7 @@ pub struct BySide<T> {
 }
 
 impl<T> BySide<T> {
-    /// Calls `value_of` for the source first.
+    /// Computes the value of each side, that of the source first.
     pub fn from_fn(mut value_of: impl FnMut(Side) -> T) -> Self {
         Self {
             source: value_of(Side::Source),
@@ -51,7 +51,7 @@ impl<T> BySide<T> {
         }
     }
 
-    /// Calls `change` for the source first.
+    /// Converts both values, that of the source first.
     pub fn map<U>(self, mut change: impl FnMut(T) -> U) -> BySide<U> {
         BySide {
             source: change(self.source),
@@ -75,7 +75,7 @@ impl<T> BySide<T> {
         }
     }
 
-    /// The source comes first.
+    /// Iterates over both sides with their values, the source first.
     pub fn iter(&self) -> impl Iterator<Item = (Side, &T)> {
         Side::BOTH.into_iter().map(|side| (side, &self[side]))
     }

@@ -39,7 +39,9 @@ impl MirrorTopicState {
 /// The mirrors that use, or have used, one topic name on the destination.
 #[derive(Clone, Debug)]
 pub struct TopicClaims {
+    /// The mirror that wants to replicate the topic.
     pub mirror: Arc<str>,
+    /// The state of the topic in `mirror`; `None` if that has no state record of it.
     pub own: Option<MirrorTopicState>,
     /// The other mirrors into the destination, by name.
     pub others: BTreeMap<Arc<str>, MirrorTopicState>,
@@ -49,7 +51,9 @@ pub struct TopicClaims {
     pub copy: Seen<TopicId>,
     /// A mirror of the source cluster that copies the topic from the destination.
     pub reverse_mirror: Option<Arc<str>>,
-    /// `None` if the caller does not know the policy. The mirror may then remove records.
+    /// The setting that says what the mirror does with a destination topic that differs from its
+    /// source. `None` if the caller does not know it, in which case the mirror is assumed to remove
+    /// the differing records.
     pub on_divergence: Option<OnDivergence>,
 }
 
@@ -57,9 +61,9 @@ pub struct TopicClaims {
 pub enum Standing {
     /// No mirror has the topic, so this one may start it.
     New,
-    /// This mirror has a record of the topic.
+    /// This mirror already has a state record of the topic.
     Recorded,
-    /// This mirror has stopped the topic, and that other mirror has taken it over.
+    /// This mirror has stopped the topic, and the named mirror has started it since.
     HandedOver(Arc<str>),
     Refused(TopicBlocker),
 }
@@ -67,9 +71,12 @@ pub enum Standing {
 /// Why a mirror must leave a topic alone. Each variant names the other mirror.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicBlocker {
+    /// The other mirror replicates the topic in the opposite direction.
     Loop(Arc<str>),
+    /// The other mirror already replicates into this destination topic.
     CopiedBy(Arc<str>),
-    /// Clients may use the topic, so only an operator's `start` takes it.
+    /// The other mirror has stopped the topic, so clients may be using it. This mirror takes it
+    /// only if an operator runs `start`.
     StoppedBy(Arc<str>),
 }
 
@@ -82,7 +89,8 @@ impl TopicBlocker {
         }
     }
 
-    /// The cause and the remedy for `mirror`. `topics` is the value of `--topics`.
+    /// Describes the cause and the remedy for `mirror`. `topics` is the value of `--topics` in the
+    /// suggested command.
     pub fn in_words(&self, mirror: &str, topics: &str) -> String {
         match self {
             Self::Loop(other) => format!(
@@ -97,7 +105,8 @@ impl TopicBlocker {
         }
     }
 
-    /// The reason for a FAILED partition. It is stored, so it keeps its released wording.
+    /// The reason for a FAILED partition. It is stored in the state topic, so it keeps the wording
+    /// of earlier releases.
     pub fn reason(&self, mirror: &str, topic: &str) -> Reason {
         let text = match self {
             Self::Loop(other) => mirror_loop(other),
@@ -126,21 +135,23 @@ impl TopicClaims {
         }
     }
 
-    /// Another mirror that has the topic. The mirror that records a topic first gets it. If both
-    /// have recorded it, the one with the lower name does.
+    /// Returns another mirror that takes precedence for the topic. The mirror that first writes a
+    /// state record for a topic gets it. If both have one, the mirror with the lower name does.
     pub fn rival(&self) -> Option<Arc<str>> {
         let other = self.first_unfinished()?;
         (self.own.is_none() || *other < self.mirror).then(|| Arc::clone(other))
     }
 
-    /// A mirror keeps a topic until its stop is complete.
+    /// Returns the first other mirror that still has the topic. A mirror keeps a topic until its
+    /// stop is complete.
     fn first_unfinished(&self) -> Option<&Arc<str>> {
         let mut others = self.others.iter();
         others.find_map(|(name, tenure)| (*tenure != MirrorTopicState::Stopped).then_some(name))
     }
 
-    /// The mirror that stopped the destination topic, so that clients may now write to it. If a
-    /// repair could remove their records, this applies even after that mirror was deleted.
+    /// Returns the mirror that stopped the destination topic, so that clients may now write to it.
+    /// A deleted mirror counts too, if this mirror could truncate or recreate the topic and so
+    /// remove the clients' records.
     pub fn left_to_clients_by(&self) -> Option<Arc<str>> {
         if self.copy == Seen::Absent {
             return None;
@@ -160,7 +171,8 @@ impl TopicClaims {
 
     /// Like [`Self::stopped_by`], for a deleted mirror.
     pub fn stopped_by_deleted(&self) -> Option<Arc<str>> {
-        // An unknown id can be that of the topic, whose records must not be deleted.
+        // If either id is unknown, the deleted mirror may have stopped this very topic. Assume that
+        // it has, so that no records of clients are deleted.
         let is_of_copy = |left: &&StoppedTopicValue| {
             let recorded_id = left.destination_topic_id;
             self.copy
@@ -195,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_belongs_to_one_mirror_until_its_stop_is_complete() {
+    fn a_topic_belongs_to_one_mirror_until_that_mirror_has_stopped_it_completely() {
         let cases = [
             (None, "z", Mirrored, Refused(CopiedBy("z".into()))),
             (None, "z", Stopping, Refused(CopiedBy("z".into()))),
@@ -218,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_stopped_by_a_deleted_mirror_is_protected_from_repair() {
+    fn a_topic_made_writable_by_a_deleted_mirror_is_protected_from_truncation_and_recreation() {
         let protected = || Refused(StoppedBy("old".into()));
         let cases = [
             (Seen::Is(COPY), Some(OnDivergence::Truncate), protected()),

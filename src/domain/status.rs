@@ -21,13 +21,15 @@ pub struct Status {
     pub group: GroupStatus,
     /// The destination cluster.
     pub destination: ClusterStatus,
-    /// Records of mirrors in the state topic, by name. Leaves out mirrors without a record.
+    /// What the state topic stores about each mirror, by name. Leaves out mirrors that it does not
+    /// have.
     pub recorded: BTreeMap<String, RecordedMirror>,
     /// One entry per mirror, in the order of the configuration.
     pub mirrors: Vec<MirrorStatus>,
 }
 
-/// The consumer group, as this process knows it.
+/// The consumer group through which the truemirror processes share their work, as this process
+/// knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The group's id.
@@ -36,7 +38,8 @@ pub struct GroupStatus {
     pub generation: i32,
     /// All members, this process included.
     pub members: Vec<MemberStatus>,
-    /// True while this process may make decisions, because it is in contact with the group.
+    /// True while this process is in contact with the group. Without contact it must not make
+    /// decisions, because its work may have been assigned to another process.
     pub may_decide: bool,
 }
 
@@ -55,31 +58,34 @@ pub struct MemberStatus {
     pub config_differs: bool,
 }
 
-/// The record of a mirror in the state topic.
+/// What the state topic stores about a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedMirror {
     /// True while truemirror deletes the mirror.
     pub deleting: bool,
     /// The desired states of its topics.
     pub topics: BTreeMap<Arc<str>, DesiredState>,
-    /// Topics that still have truemirror's config overrides or write fence, until they are STOPPED.
+    /// Topics that still have truemirror's config overrides, or its ACL that denies Write. They
+    /// keep these until they are STOPPED.
     pub held: Vec<HeldTopic>,
-    /// Stopped topics whose source has received records since the stop.
+    /// Topics whose source has still received records after a switch or failover stopped their
+    /// mirroring.
     pub late_writes: BTreeMap<Arc<str>, LateWrites>,
 }
 
-/// A mirrored topic that has truemirror's config overrides or write fence.
+/// A mirrored topic that has truemirror's config overrides, or its ACL that denies Write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeldTopic {
     /// The topic.
     pub topic: Arc<str>,
-    /// The configs that it gets at STOPPED; without a value the broker's default.
+    /// The configs that it gets when it becomes STOPPED, and so writable. `None` is the broker's
+    /// default.
     pub restored_configs: Vec<(Arc<str>, Option<Arc<str>>)>,
     /// True while an ACL denies Write to everyone but superusers.
     pub write_denied: bool,
 }
 
-/// A partition of another process, as the state topic has it.
+/// A partition that another process mirrors, as the state topic describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedPartition {
     /// The topic.
@@ -123,37 +129,39 @@ pub struct MirrorStatus {
     pub name: String,
     /// Its source cluster.
     pub source: ClusterStatus,
-    /// The mirror's pair, if it has one.
+    /// The mirror in the opposite direction, if there is one.
     pub pair: Option<PairStatus>,
     /// Errors of whole topics.
     pub topic_errors: Vec<TopicError>,
-    /// The write fence of a switch at the source, in words, with the command that removes it.
+    /// Describes the ACL with which a switch denies Write at the source, and the command that
+    /// removes it.
     pub write_fence: Option<String>,
     /// The sync jobs of this process.
     pub jobs: Vec<JobStatus>,
     /// One entry per mirrored partition, ordered by topic and partition.
     pub partitions: Vec<PartitionStatus>,
-    /// Records that consumer groups would have read again after a failover just before the last
-    /// sync of their offsets, if this process syncs them.
+    /// The number of records that consumer groups would have reprocessed if a failover had happened
+    /// just before the last sync of their offsets. Known only in the process that syncs them.
     pub group_repeats: Option<i64>,
-    /// The estimated seconds that stopping all topics takes if the source is unreachable.
+    /// The estimated seconds that a failover of all topics takes if the source is unreachable.
     pub stop_estimate_seconds: Option<f64>,
     /// The running switch, in words.
     pub switch: Option<String>,
-    /// The partitions that other processes have.
+    /// The partitions that other processes mirror.
     pub elsewhere: Vec<RecordedPartition>,
 }
 
-/// The state of a mirror and its pair.
+/// The state of a *pair*: a mirror and the mirror in the opposite direction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairStatus {
     /// The mirror in the other direction.
     pub name: Arc<str>,
     /// The cluster that clients use: `source`, `destination` or `both`. Absent if it is not known.
     pub active: Option<&'static str>,
-    /// True if both mirrors name each other, and each topic is copied by one of them.
+    /// True if both mirrors are configured as each other's pair, and each topic is copied by one of
+    /// them.
     pub is_well: bool,
-    /// The same in words, with the topics that wait and their remedy.
+    /// The state of the pair in words, including the topics that wait and what to do about them.
     pub summary: String,
 }
 
@@ -187,7 +195,7 @@ impl JobName {
         }
     }
 
-    /// The subject of the job, and the result of a round, for messages.
+    /// Returns what the job syncs, and the words for a successful run, for use in messages.
     pub fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Configs => ("topic configs", "in sync"),
@@ -205,14 +213,14 @@ impl JobName {
 pub struct JobStatus {
     /// The job.
     pub job: JobName,
-    /// The time of the last complete round, in milliseconds since 1970.
+    /// The time of the last complete run, in milliseconds since 1970.
     pub last_success_ms: Option<i64>,
-    /// The error of the last round, until a round succeeds.
+    /// The error of the last run, until a run succeeds.
     pub last_error: Option<String>,
 }
 
 impl JobStatus {
-    /// A job before its first round.
+    /// The status of a job before its first run.
     pub fn new(job: JobName) -> Self {
         Self {
             job,
@@ -269,16 +277,19 @@ pub struct PartitionStatus {
     pub lag_seconds: Option<f64>,
     /// The last comparison of the copy with its source.
     pub verified: Option<VerifiedStatus>,
-    /// Records that the destination has acknowledged since this process has the partition.
+    /// Records that the destination has acknowledged since the partition was assigned to this
+    /// process.
     pub records_mirrored: u64,
 }
 
-/// The result of the last comparison: the newest records are equal on both clusters.
+/// The result of the last comparison of sampled records: the newest ones are equal on both
+/// clusters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct VerifiedStatus {
     /// The end of the newest sample, exclusive.
     pub offset: i64,
-    /// How many of 10,000 offsets in both logs this process has found equal.
+    /// The share of the offsets in both logs that this process has found equal, in parts per
+    /// 10,000.
     pub share: i16,
     /// Seconds since the comparison.
     pub seconds: f64,

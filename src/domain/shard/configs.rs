@@ -11,8 +11,8 @@ use crate::state_topic::values::TopicValue;
 use crate::topics::desired::Values;
 
 impl Draft<'_> {
-    /// Records the source's retention, unless the topic has been stopped or removed in the
-    /// meantime.
+    /// Stores the source's retention, unless mirroring of the topic has been paused or stopped in
+    /// the meantime, or the topic has been removed.
     #[doc(hidden)]
     pub fn renew_source_retention(
         &mut self,
@@ -25,8 +25,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Clears each mismatch whose config now has a different `effective` value, because an operator
-    /// has chosen it.
+    /// Clears each mismatch whose config now has a different `effective` value. Such a change means
+    /// that an operator has set the config, so the new value is intended.
     #[doc(hidden)]
     pub fn end_changed_mismatches(
         &mut self,

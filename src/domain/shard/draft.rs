@@ -3,7 +3,8 @@
 //! The other files of this module add the methods that decide which changes are allowed.
 //!
 //! There are three kinds of records: *states* of mirrors, topics and partitions, *notes* with
-//! additional facts that older versions ignore, and the switch and failover *commands* of a pair.
+//! additional facts that older versions ignore, and *commands*, which store the last switch or
+//! failover between the two clusters.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::state_topic::values::{
     StateValue, TopicValue,
 };
 
-/// The new records of several requests, before the append.
+/// The new records of several requests, before they are appended to the state topic.
 #[derive(Debug)]
 pub struct Draft<'s> {
     pub(super) shard: &'s Shard,
@@ -29,7 +30,7 @@ pub struct Draft<'s> {
 }
 
 impl<'s> Draft<'s> {
-    /// An empty draft on top of the log.
+    /// Creates an empty draft on top of the records that are already in the log.
     pub fn new(shard: &'s Shard) -> Self {
         Self {
             shard,
@@ -40,8 +41,9 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// The records to append, in order. A large change takes several appends, so notes and command
-    /// records are written before the states, and removed after them.
+    /// Returns the records to append, in order. A large change takes several appends, and can be
+    /// interrupted between them. So notes and command records are written before the states, and
+    /// removed after them.
     #[doc(hidden)]
     pub fn finish(self) -> Vec<ShardRecord> {
         let notes = self
@@ -66,7 +68,7 @@ impl<'s> Draft<'s> {
         records
     }
 
-    /// Only the state records to append, in order.
+    /// Returns only the states to append, in order, without notes and commands.
     pub fn into_records(self) -> Vec<StateRecord> {
         let states = self.finish().into_iter().filter_map(|record| match record {
             ShardRecord::State(state) => Some(state),
@@ -91,7 +93,7 @@ impl<'s> Draft<'s> {
         self.records.push(StateRecord { key, value });
     }
 
-    /// The new state of a partition.
+    /// The state of a partition, including this draft's changes.
     pub fn partition(&self, key: &MirrorPartition) -> Option<&PartitionValue> {
         match self.get(&StateKey::Partition(key.clone()))? {
             StateValue::Partition(value) => Some(value),
@@ -99,7 +101,7 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// The position of a partition at its last stop.
+    /// The offset and leader epoch at which mirroring of a partition was last stopped.
     pub fn last_mirror(&self, key: &MirrorPartition) -> Option<LastMirrorEpochsValue> {
         match self.get(&StateKey::LastMirrorEpochs(key.clone()))? {
             StateValue::LastMirrorEpochs(value) => Some(*value),
@@ -107,7 +109,7 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// The new record of a topic.
+    /// The state of a topic, including this draft's changes.
     pub fn topic(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&TopicValue> {
         let key = topic_key(mirror, topic);
         match self.get(&key)? {
@@ -127,7 +129,7 @@ impl<'s> Draft<'s> {
         logged.chain(drafted)
     }
 
-    /// The new record of a mirror.
+    /// The state of a mirror, including this draft's changes.
     pub fn mirror(&self, mirror: &Arc<str>) -> Option<&MirrorValue> {
         let key = StateKey::Mirror {
             mirror: Arc::clone(mirror),
@@ -138,8 +140,9 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// Appends values again if a record with an older state epoch follows them in the log.
-    /// Compaction would keep only that record.
+    /// Appends the `overtaken` values again. These are current values that are followed in the log
+    /// by a stale record of the same key, one with a lower version (state epoch). Compaction would
+    /// keep only the stale record.
     pub fn rewrite(&mut self, overtaken: Vec<StateRecord>) {
         for record in overtaken {
             self.put(record.key, record.value);

@@ -1,7 +1,9 @@
-//! Tracks early rescues in the state topic. While the repair of a diverged standby waits for
-//! approval, an *early rescue* already saves the records that exist only there to a rescue topic.
-//! Its note records the progress and the records' *fate*: whether they were removed from their
-//! topic, and so need a replay, or have stayed.
+//! Tracks early rescues in the state topic. A repair removes the records that exist only on a
+//! diverged standby. While it waits for approval, an *early rescue* already saves those records to
+//! a separate *rescue topic*, from which `truemirror replay` can send them to the active cluster.
+//!
+//! A small state record (a *note*) stores the progress of each early rescue, and the `Fate` of its
+//! records: whether they were removed from their topic, and so need a replay, or have stayed.
 
 use std::sync::Arc;
 
@@ -43,7 +45,7 @@ impl Draft<'_> {
         rescues
     }
 
-    /// Records the progress of an early rescue. Returns false and writes nothing if the topic is
+    /// Stores the progress of an early rescue. Returns false and writes nothing if the topic is
     /// being repaired, or is no longer mirrored.
     #[doc(hidden)]
     pub fn note_early_rescue(
@@ -65,7 +67,8 @@ impl Draft<'_> {
         may_continue
     }
 
-    /// Records that the rescued records of a topic are gone from it, or are about to be truncated.
+    /// Stores that the saved records are gone from their original topic, or are about to be
+    /// truncated.
     #[doc(hidden)]
     pub fn note_rescued_as_removed(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         for (name, mut rescue) in self.early_rescues_of(mirror, topic) {
@@ -76,9 +79,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends the early rescues of a topic that has become active with these log start offsets, or
-    /// that is gone. Only the notes about records that have stayed are still needed: a rescue topic
-    /// without a note is replayed as a whole.
+    /// Ends the early rescues of a topic. Called with the topic's `log_starts` when this cluster
+    /// has become active for it, and with `None` when the topic is gone.
+    ///
+    /// A note is kept only if its records have stayed in the topic, so that a replay skips them.
+    /// The other notes are not needed, because a rescue topic without a note is replayed as a
+    /// whole.
     pub(super) fn end_early_rescues(
         &mut self,
         mirror: &Arc<str>,
@@ -92,7 +98,8 @@ impl Draft<'_> {
                 (Fate::Undecided, Some(offsets)) => {
                     rescue.fate = Fate::Kept(offsets.clone());
                     self.set_note(mirror, &name, Note::EarlyRescue(rescue));
-                    // A later repair must not add records that a replay would skip.
+                    // A replay skips the records of this rescue topic from `offsets` on. So a later
+                    // repair must save its records in a new rescue topic.
                     self.close_rescue(mirror, topic);
                 }
                 (Fate::Undecided | Fate::Removed, _) => {

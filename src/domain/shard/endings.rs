@@ -1,6 +1,7 @@
 //! Removes all state topic records about a topic that has *ended*, so that its name is free for a
-//! new topic. A topic ends when it is gone from the clusters, or when it is stopped and will not be
-//! mirrored again. The caller decides that, and marks it with an `Ended` note.
+//! new topic. A topic ends when it is gone from the clusters, or when its mirroring has stopped and
+//! will not start again. The caller decides that, and first writes a small state record (a *note*)
+//! of the kind `Ended` for the topic.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +27,7 @@ fn belongs_to_topic_of(key: &StateKey, note: &NoteKey) -> bool {
 }
 
 impl Shard {
-    /// True if the shard has a record of the topic of this note.
+    /// True if this state topic partition has a state record of the topic that the note is about.
     #[doc(hidden)]
     pub fn has_topic_of(&self, note: &NoteKey) -> bool {
         self.values.keys().any(|key| belongs_to_topic_of(key, note))
@@ -34,13 +35,18 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// Removes the records of an ended topic from this state partition. Either the topics are
-    /// [gone](crate::topics::ending) and the mirror has removed its ACLs for the name, or their
-    /// stop is complete and they are finished or their source cluster was rebuilt.
+    /// Removes the state records of an ended topic from this state topic partition. Called in two
+    /// cases:
+    ///
+    /// - The topic is [gone](crate::topics::ending) from the clusters, and the mirror has removed
+    ///   the ACLs that it had created for that name.
+    /// - Mirroring of the topic has stopped completely, and either `truemirror finish` has ended it
+    ///   or the source cluster was rebuilt.
     #[doc(hidden)]
     pub fn forget_ended(&mut self, ended: &NoteKey) {
-        // The mirror's own state partition has the note. If the note is gone there, the removal is
-        // complete, and a record of this name belongs to a new topic.
+        // The state records of a topic are spread over several partitions. The `Ended` note is in
+        // the one that has the mirror's own state record, and is removed last. If it is gone there,
+        // the removal is complete, and a state record with this name belongs to a new topic.
         if self.mirror(&ended.mirror).is_some() && self.note(ended).is_none() {
             return;
         }

@@ -10,25 +10,27 @@ use crate::state_topic::notes::Note;
 use crate::state_topic::values::{Origin, Raise};
 use crate::types::LeaderEpoch;
 
-/// A change of the leader epochs in the record of a topic.
+/// A change to the leader epoch fields in a topic's state record.
 #[derive(Clone, Debug)]
 pub enum EpochChange {
     /// The source has reported these epochs.
     Source(Vec<LeaderEpoch>),
-    /// All partitions have their last records.
+    /// The last records of all partitions have been mirrored, so the elections can begin.
     Copied,
     /// truemirror is about to change the replica order of these partitions.
     Begin(Vec<Origin>),
     /// The epoch of a partition stays too low, for this reason.
     Fail(Arc<str>),
-    /// The elections are over, and the replica order of these partitions is not restored yet.
-    /// `was_due` is false if the elections only restored partitions.
+    /// The elections are over. `left` has the partitions whose replica order is not restored yet.
+    /// `was_due` is false if the elections were run only to restore the original leaders and
+    /// replica order, and not to raise epochs.
     End { left: Vec<Origin>, was_due: bool },
 }
 
 impl Draft<'_> {
-    /// Changes the leader epochs in the record of a topic. If the topic was started again
-    /// meanwhile, the change does not revive its stop.
+    /// Applies `change` to the state record of a topic. Mirroring of the topic may have been
+    /// started again in the meantime, which cancels the raising of its epochs. A late change does
+    /// not undo that cancellation.
     #[doc(hidden)]
     pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
         let record = self.topic(mirror, topic);
@@ -63,7 +65,7 @@ mod tests {
     use crate::types::BrokerId;
 
     #[test]
-    fn a_start_cancels_the_epoch_raise_but_keeps_the_replica_order_to_restore() {
+    fn restarting_mirroring_cancels_the_epoch_raise_but_keeps_the_replica_order_to_restore() {
         let shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");

@@ -1,7 +1,7 @@
-//! A bulk fill temporarily overrides configs of a compacted destination topic, such as
-//! `cleanup.policy`, while it fills empty offsets with placeholder records. This file records the
-//! original values in the state topic so that `stop` can restore them, and drops them when the fill
-//! is over.
+//! In a *bulk fill*, truemirror writes placeholder records at the empty offsets of a compacted
+//! destination topic. Meanwhile it overrides configs of the topic, such as `cleanup.policy`. This
+//! file stores the original values in the state topic, so that a switch or failover can restore
+//! them, and drops them when the fill is over.
 
 use std::sync::Arc;
 
@@ -11,8 +11,10 @@ use crate::topics::desired::{ConfigChange, Values};
 use crate::types::TopicId;
 
 impl Draft<'_> {
-    /// Records the `own` values of a topic before a fill changes them, and returns all values to
-    /// restore. `None` if the configs of this destination topic are not truemirror's to change.
+    /// Stores the config values that are set on a topic (`own`) before a bulk fill changes them,
+    /// and returns all values to restore. Returns `None` if truemirror may not change the configs
+    /// of this destination topic: it has been replaced, is being recreated, or is in use by
+    /// clients.
     #[doc(hidden)]
     pub fn record_fill_configs(
         &mut self,
@@ -36,7 +38,7 @@ impl Draft<'_> {
     }
 
     /// Removes the values to restore that a bulk fill has added. The caller has already restored
-    /// these configs, so a stop has nothing left to do for them.
+    /// these configs, so a switch or failover has nothing left to do for them.
     #[doc(hidden)]
     pub fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
@@ -52,7 +54,7 @@ mod tests {
     use crate::state_topic::values::TopicValue;
 
     #[test]
-    fn the_configs_to_restore_after_a_bulk_fill_are_kept_until_it_ends_or_stops() {
+    fn configs_changed_for_filling_offset_holes_stay_recorded_until_they_are_restored() {
         let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
         let held = TopicValue {
             restored_configs: vec![("retention.ms".into(), None)],
@@ -77,8 +79,8 @@ mod tests {
             .unwrap();
         assert!(all.contains(&("segment.ms".into(), Some("7".into()))));
 
-        // The jobs that apply overrides and sync configs may have read the record before the fill
-        // began.
+        // The jobs that apply overrides and sync configs may have read the topic's state record
+        // before the fill began. Their updates must not drop the values that the fill has added.
         draft.remember_topic(&mirror, &topic, held.clone());
         assert_eq!(restored(&draft), all);
         assert!(draft.renew_restored(&mirror, &topic, held.restored_configs.clone()));

@@ -1,7 +1,8 @@
 //! The state topic changes for `truemirror finish`, which ends the mirroring of topics after a
-//! migration. The finish is recorded first. Each topic is then *wound down*: its copy is stopped
-//! and its state records are removed. A single topic can later be resumed. `readiness::finish`
-//! decides whether a topic may be finished.
+//! migration. In this file, *finished* always refers to that command. A small state record (a
+//! *note*) first marks each topic as finished. The topic is then *wound down*: its mirroring is
+//! stopped and its state records are removed. Mirroring of a single topic can later be resumed.
+//! `readiness::finish` decides whether a topic may be finished.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::state_topic::values::TopicValue;
 use crate::topics::write_fence::may_take_over;
 
 impl Draft<'_> {
-    /// Records the finish, after which nothing changes the direction of these topics. Writes
-    /// nothing and returns false while a direction is changing.
+    /// Marks topics as finished, after which their active cluster no longer changes. Writes nothing
+    /// and returns false while the active cluster is changing, for example during a switch.
     #[doc(hidden)]
     pub fn note_finished(&mut self, mirror: &Arc<str>, finished: &Finished) -> bool {
         let is_switching = self
@@ -48,10 +49,12 @@ impl Draft<'_> {
         true
     }
 
-    /// Takes the next step for a finished topic: stops its copy, or has its records removed.
+    /// Takes the next step in winding down a finished topic: stops its mirroring or, once that is
+    /// complete, marks its state records for removal.
     ///
-    /// This stop is not a failover. It records no command, and both sites of a pair have already
-    /// recorded the finish, so neither starts mirroring afterwards.
+    /// This is not a failover, so it stores no command that would reverse the mirroring direction.
+    /// If there is a reverse mirror, both sites have already marked the topic as finished, so
+    /// neither starts mirroring it afterwards.
     #[doc(hidden)]
     pub fn wind_down(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if !self.is_finished(mirror, topic) {
@@ -69,20 +72,22 @@ impl Draft<'_> {
                 }
                 self.update_topic(mirror, topic, |new| {
                     new.desired = DesiredState::Stopped;
-                    // A stop removes only recorded ACLs, so the standby stays fenced.
+                    // Stopping a topic removes the ACLs that its state record lists. With these
+                    // fields cleared, the ACLs that deny Write stay on the standby.
                     new.write_denied = false;
                     new.write_fences.denied.clear();
                 });
             }
             Some(record) if record.is_unfinished() => {}
-            // The topic has its own configs again, so no record is needed to restore anything.
+            // The config overrides have been removed, so the state record is no longer needed to
+            // restore anything.
             Some(_) | None => self.set_note(mirror, topic, Note::Ended),
         }
     }
 
-    /// Withdraws the finish of a single topic, so that the mirror treats its name like any other.
-    /// Returns false and writes nothing until the topic is wound down, or if the whole mirror is
-    /// finished.
+    /// Undoes `finish` for a single topic, so that the mirror treats its name like any other.
+    /// Returns false and writes nothing if the topic is not wound down yet, or if the whole mirror
+    /// is finished.
     #[doc(hidden)]
     pub fn resume_finished(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_wound_down = self.topic(mirror, topic).is_none() && !self.has_ended(mirror, topic);
@@ -95,8 +100,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Withdraws the finish of a topic that the other site has resumed. This cluster is the active
-    /// one then, so it needs no fence.
+    /// Undoes `finish` for a topic whose mirroring has been resumed at the other site. This cluster
+    /// is then the active one, so it needs no ACLs that deny Write.
     #[doc(hidden)]
     pub fn follow_resumption(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.is_finished(mirror, topic) && !self.is_mirror_finished(mirror) {
@@ -110,8 +115,9 @@ impl Draft<'_> {
         self.remove_unmirrored(mirror, topic);
     }
 
-    /// Moves the write fence that `finish` left in place into the record of a topic that is
-    /// mirrored again.
+    /// Called when a finished topic is mirrored again. Adds the ACLs that deny Write, which
+    /// `finish` had left on the standby, to the topic's state record again, so that the next switch
+    /// or failover removes them.
     #[doc(hidden)]
     pub fn take_left_fence(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let key = NoteKind::LeftFence.of(mirror, topic);

@@ -1,6 +1,7 @@
-//! Tracks in the state topic which consumer offsets and group configs on the destination belong to
-//! a mirror. Offset sync may move a group backwards only from an offset that is recorded here, so
-//! it never undoes the progress of a real consumer.
+//! Tracks in the state topic which consumer offsets and group configs on the destination were
+//! written by a mirror. The state records for that are called *group records*. Offset sync may move
+//! a group backwards only from an offset that they list, so it never undoes the progress of a real
+//! consumer.
 //!
 //! Offsets that were committed before the current copy of a topic began, for example before a
 //! repair truncated it, are *inherited*, and may be replaced too. A group's *limit* is the offset
@@ -111,9 +112,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Writes or removes group records. `inherited` lists the topics with inherited offsets as the
-    /// caller saw them. Returns false and writes nothing if that list has changed since, or if the
-    /// mirror is being deleted.
+    /// Writes or removes group records. `inherited` has the topics with inherited offsets, as the
+    /// caller saw them when it computed the `changes`. Returns false and writes nothing if those
+    /// have changed since, or if the mirror is being deleted.
     #[doc(hidden)]
     pub fn write_groups(
         &mut self,
@@ -132,8 +133,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Records that the copy of a topic starts at `ends`, and that all offsets committed on the
-    /// destination so far are inherited.
+    /// Stores that mirroring into a topic begins at the log end offsets `ends`, and that all
+    /// consumer offsets committed on the destination so far are inherited.
     #[doc(hidden)]
     pub fn inherit_offsets(
         &mut self,
@@ -151,9 +152,9 @@ impl Draft<'_> {
         let fits =
             |key: &GroupKey| matches!(key, GroupKey::Commits { topic: name, .. } if name == topic);
         for (key, value) in self.group_range(mirror, first, fits) {
-            // All committed offsets now count as inherited, so a group's own record is no longer
-            // needed. A group that still has to be rewound keeps its record, because its earlier
-            // limit can be lower than the new end.
+            // One state record now marks all committed offsets of the topic as inherited, so the
+            // record of a single group is no longer needed. A group that still has to be rewound
+            // keeps its record, because its earlier limit can be lower than the new log end offset.
             let kept = match value {
                 GroupValue::Commits(mut own) if !own.limits.is_empty() => {
                     keep_lower(&mut own.limits, ends);
@@ -172,8 +173,9 @@ impl Draft<'_> {
         self.put_group(mirror, GroupKey::Inherited { topic }, Some(value));
     }
 
-    /// Records where each group should resume, before its offsets are deleted along with the topic.
-    /// Both clusters have the same records below `ends`.
+    /// Stores where each group should resume. Called before a repair deletes and recreates the
+    /// destination topic, because Kafka deletes the committed offsets along with it. Both clusters
+    /// have the same records below `ends`.
     #[doc(hidden)]
     pub fn keep_group_offsets(
         &mut self,
@@ -183,7 +185,7 @@ impl Draft<'_> {
         positions: &BTreeMap<Arc<str>, OffsetsByPartition>,
     ) {
         // A consumer that keeps running during the deletion commits its old position to the new
-        // topic.
+        // topic. That offset must count as inherited, so that offset sync may replace it.
         self.inherit_offsets(mirror, topic, ends);
 
         for (group, goals) in positions {
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_marks_all_offsets_as_inherited_and_keeps_the_lowest_rewind_limit() {
+    fn a_truncation_lets_sync_replace_all_consumer_offsets_and_keeps_the_lowest_rewind_offset() {
         let [mirror, cut, other, idle, busy]: [Arc<str>; 5] =
             ["m", "cut", "other", "idle", "busy"].map(Arc::from);
         let consumer_offsets = |offset| {
@@ -241,7 +243,7 @@ mod tests {
         assert_eq!(*limits, OffsetsByPartition::from([(0, 50), (1, 9)]));
         let records = change(&mut shard, |draft| {
             draft.inherit_offsets(&mirror, &cut, &OffsetsByPartition::from([(0, 90), (1, 5)]));
-            // This caller read the records before the truncation.
+            // This caller read the group records before the truncation.
             assert!(!draft.write_groups(&mirror, &none, changes));
             draft.group_records(&mirror)
         });

@@ -1,6 +1,6 @@
-//! Creates and deletes a mirror's own record in the state topic. A deletion removes all records of
-//! the mirror, but leaves one for each stopped topic: clients now write to those, so a later mirror
-//! must not overwrite them. A *turn* is one period of mirroring a topic in one direction.
+//! Creates and deletes a mirror's own record in the state topic. A deletion removes all state
+//! records of the mirror, but leaves one for each *stopped* topic, which a switch or failover has
+//! made writable. Clients now write to such a topic, so a later mirror must not overwrite it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,8 @@ impl Draft<'_> {
         self.mirror(mirror)?.switch.as_deref()
     }
 
-    /// Records the source cluster id of a mirror. Later only a confirmed id can replace it.
+    /// Stores the source cluster id of a mirror, and the fingerprint of its configuration. Once an
+    /// id is stored, another one replaces it only if it is `confirmed`.
     pub fn remember_mirror(
         &mut self,
         mirror: &Arc<str>,
@@ -47,16 +48,17 @@ impl Draft<'_> {
         }
     }
 
-    /// Marks a mirror as deleted. The coordinators of its keys then remove them; the mirror's own
-    /// key goes last.
+    /// Marks a mirror as deleted. Its state records are spread over the partitions of the state
+    /// topic, and the process that writes each partition then removes them. The mirror's own state
+    /// record is removed last.
     ///
     /// # Errors
     /// [`Refusal::UnknownMirror`], [`Refusal::NotEmpty`].
     pub fn delete_mirror(&mut self, mirror: &Arc<str>, dry_run: bool) -> Result<(), Refusal> {
         let mut record = self.mirror(mirror).cloned().ok_or(Refusal::UnknownMirror)?;
         for key in self.keys_of(mirror) {
-            // The record has the config values to restore, so it must stay until the stop is
-            // complete.
+            // The topic's state record has the config values to restore, so it must stay until
+            // mirroring of the topic has stopped completely.
             if let StateKey::Topic { topic, .. } = key
                 && self
                     .topic(mirror, &topic)
@@ -73,11 +75,12 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its
-    /// stopped topics, which belong to clients, with the history of their partitions.
+    /// Writes a tombstone for each key of the mirror in this state topic partition. For each
+    /// stopped topic, it keeps a state record with the offsets at which its partitions were last
+    /// mirrored.
     ///
-    /// No record is needed to restore a topic's configs: [`Draft::delete_mirror`] rejects a mirror
-    /// with an unfinished topic.
+    /// No state record is needed to restore a topic's configs: [`Draft::delete_mirror`] rejects a
+    /// mirror with a topic that is not completely stopped.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.leave_finished_to_clients(mirror);
         self.remove_notes(|key| key.mirror == *mirror && !key.kind.lifetime().outlives_mirror());
@@ -102,8 +105,10 @@ impl Draft<'_> {
         }
     }
 
-    /// A finished topic has only its note, which is deleted with the mirror. Recording it with an
-    /// unknown topic id protects any topic of that name from a repair by a later mirror.
+    /// Protects the topics that `truemirror finish` has left active on this cluster. All that
+    /// remains of such a topic in the state topic is a note, which is deleted with the mirror. So
+    /// the topic is stored as stopped. Its id is unknown, which keeps a later mirror from
+    /// truncating or recreating any topic of that name.
     fn leave_finished_to_clients(&mut self, mirror: &Arc<str>) {
         for (key, note) in &self.shard.notes {
             if key.mirror == *mirror && note.finished_on() == Some(&Side::Destination) {
@@ -121,7 +126,7 @@ impl Draft<'_> {
         }
     }
 
-    /// The records to keep about the stopped topics among these `keys` of a mirror.
+    /// Returns the state records to keep about the stopped topics among these `keys` of a mirror.
     fn stopped_topics<'k>(
         &self,
         mirror: &Arc<str>,
@@ -172,8 +177,9 @@ impl Draft<'_> {
     }
 }
 
-/// The newest turn of each partition and source topic. Older turns can be dropped, because only the
-/// newest says which records both logs have.
+/// Keeps only the newest `History` for each partition and source topic. A `History` has the offsets
+/// of one period of mirroring. Older ones can be dropped, because only the newest says which
+/// records both logs have.
 fn newest_turns<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
     let mut sorted: Vec<_> = histories.copied().collect();
     sorted.sort_by_key(|(index, history)| {

@@ -58,13 +58,14 @@ use crate::state_topic::values::{
 };
 use crate::types::TopicPartition;
 
-/// The values of one state partition, as read from its log.
+/// The values of one state topic partition, as read from its log.
 ///
 /// Memory: about 300 bytes per mirrored partition, with the names shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
     /// Boxed, because a value is large and the nodes of the tree are half empty.
     values: BTreeMap<StateKey, Box<Stored>>,
+    /// The keys whose last record in the log is older than their current value.
     overtaken: BTreeSet<StateKey>,
     notes: BTreeMap<NoteKey, Note>,
     commands: BTreeMap<CommandsKey, Commands>,
@@ -73,13 +74,13 @@ pub struct Shard {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stored {
     value: StateValue,
-    /// The offset of its record in the state partition.
+    /// The offset of its record in the state topic partition.
     offset: i64,
 }
 
 impl Shard {
-    /// Applies the record at `offset` of the log, of whatever kind it is. The released
-    /// [`Self::apply`] takes exactly a [`StateRecord`].
+    /// Applies the record at `offset` of the log, of whatever kind it is. This is a separate method
+    /// because [`Self::apply`] is part of the published API, and takes only a [`StateRecord`].
     #[doc(hidden)]
     pub fn apply_record(&mut self, offset: i64, record: impl Into<ShardRecord>) {
         match record.into() {
@@ -93,9 +94,9 @@ impl Shard {
 
     /// Applies the state record at `offset` of the log.
     ///
-    /// A record with an older state epoch than the known value changes nothing. But the known value
-    /// must then be written again ([`Shard::overtaken`]), because compaction keeps the last record,
-    /// not the newest state.
+    /// The *state epoch* of a value is its version number. A record with an older state epoch than
+    /// the known value changes nothing. But the known value must then be written again
+    /// ([`Shard::overtaken`]), because compaction keeps the last record, not the newest state.
     pub fn apply(&mut self, offset: i64, record: StateRecord) {
         let Some(value) = record.value else {
             self.values.remove(&record.key);
@@ -125,7 +126,8 @@ impl Shard {
         self.values.iter().map(|(key, stored)| (key, &stored.value))
     }
 
-    /// The record of a topic that a deleted mirror had stopped.
+    /// The state record of a topic that a mirror had made writable for clients before the mirror
+    /// was deleted.
     pub fn stopped_topic(&self, topic: &Arc<str>) -> Option<&StoppedTopicValue> {
         let topic = Arc::clone(topic);
         let stored = self.values.get(&StateKey::StoppedTopic { topic })?;
@@ -135,7 +137,7 @@ impl Shard {
         }
     }
 
-    /// The topics of a mirror that have a record.
+    /// The topics of a mirror that have a state record.
     pub fn topics_of(
         &self,
         mirror_name: &Arc<str>,
@@ -153,7 +155,7 @@ impl Shard {
             })
     }
 
-    /// The partitions of a mirror that have a record.
+    /// The partitions of a mirror that have a state record.
     pub fn partitions_of(
         &self,
         mirror_name: &Arc<str>,
@@ -174,7 +176,7 @@ impl Shard {
             })
     }
 
-    /// The mirrors that have a record.
+    /// The mirrors that have a state record.
     pub fn mirrors(&self) -> impl Iterator<Item = (&Arc<str>, &MirrorValue)> {
         let first = StateKey::Mirror { mirror: "".into() };
         self.values
@@ -195,7 +197,8 @@ impl Shard {
         self.values.is_empty()
     }
 
-    /// The current values of the keys whose last record in the log has an older state epoch.
+    /// Returns the values that must be written again, because the last record of their key in the
+    /// log has an older state epoch.
     pub fn overtaken(&self) -> Vec<StateRecord> {
         let current = |key: &StateKey| {
             self.get(key).map(|value| StateRecord {
@@ -206,15 +209,18 @@ impl Shard {
         self.overtaken.iter().filter_map(current).collect()
     }
 
-    /// True once a coordinator has taken this log over. It writes its own record last, so
-    /// everything that had to be written first is there.
+    /// True once a truemirror process has become the writer (*coordinator*) of this log. It appends
+    /// the record that names it as the coordinator only after the records that it has to restore,
+    /// so those are all there.
     pub fn is_taken_over(&self) -> bool {
         self.get(&StateKey::Coordinator).is_some()
     }
 
-    /// The records to write into this log if the log from which `remembered` was read is lost.
-    /// There are none if a coordinator has taken this log over, because then the log is
-    /// authoritative. Values keep their state epochs, and newer values in the log stay.
+    /// Returns the records that restore a lost state topic partition into this new log.
+    /// `remembered` is the content of the lost log, from memory.
+    ///
+    /// There are none if this log already has a coordinator, because then the log is authoritative.
+    /// Values keep their state epochs, and newer values in the log stay.
     pub fn restored_from(&self, remembered: &Self) -> Vec<StateRecord> {
         if self.is_taken_over() {
             return Vec::new();

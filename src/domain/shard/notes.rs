@@ -22,6 +22,7 @@ impl Shard {
 }
 
 impl Draft<'_> {
+    /// True if `truemirror finish` has ended the mirroring of the topic, or of the whole mirror.
     pub(super) fn is_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         Finished::keys(mirror, topic)
             .iter()
@@ -69,8 +70,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Records the source's end offsets at the first start of a mirror, unless they are already
-    /// recorded for this value of `start`. Replaces those recorded for another value.
+    /// Stores the source's end offsets at the first start of a mirror. They limit the records that
+    /// the setting `mirror.topics.start` may skip. Does nothing if they are already stored for this
+    /// value of the setting, and replaces those stored for another value.
     #[doc(hidden)]
     pub fn note_beginning(&mut self, mirror: &Arc<str>, start: Start, beginning: Beginning) {
         let began = NoteKind::Began.of_mirror(mirror);
@@ -104,7 +106,8 @@ impl Draft<'_> {
         self.set_note_of_mirror(mirror, Note::TakenBack);
     }
 
-    /// Nothing would remove the notes of a mirror that has no record.
+    /// True if the mirror has a state record and is not being deleted. Notes are removed when their
+    /// mirror is deleted, so a note written for any other mirror would stay forever.
     pub(super) fn may_have_notes(&self, mirror: &Arc<str>) -> bool {
         self.mirror(mirror).is_some_and(|record| !record.deleting)
     }
@@ -115,7 +118,8 @@ impl Draft<'_> {
         }
     }
 
-    /// True while the coordinators remove the records of the topic. A change of them would be lost.
+    /// True while the state records of the topic are being removed, for example because the topic
+    /// is gone. A change to them would be lost.
     pub(super) fn has_ended(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         self.note(&NoteKind::Ended.of(mirror, topic)).is_some()
     }
@@ -128,8 +132,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the notes that a stop or a start of the topic makes obsolete. `desired` is the new
-    /// state.
+    /// Removes the notes that become obsolete when mirroring of the topic is stopped or started.
+    /// `desired` is the topic's new state.
     pub(super) fn outdate_notes(
         &mut self,
         mirror: &Arc<str>,

@@ -2,8 +2,8 @@
 //! write is checked against the allowed transitions and, as a compare-and-set, against the record's
 //! version (its *state epoch*).
 //!
-//! The *fill stage* says whether the log may still hold placeholder records (*fillers*) that
-//! consumers can see. *Adopted* records were in the destination before the mirror started.
+//! truemirror fills empty offsets with placeholder records (*fillers*), which are removed later.
+//! The *fill stage* says whether the log may still hold fillers that consumers can see.
 
 use std::sync::Arc;
 
@@ -24,36 +24,39 @@ pub struct PartitionWrite {
     pub state: Option<PartitionState>,
     /// Reject the write if the state epoch is different.
     pub expected_state_epoch: Option<i32>,
-    /// The reason of FAILED.
+    /// The reason why the partition is FAILED.
     pub error_message: Option<Arc<str>>,
-    /// The divergence that belongs to `error_message`. Both change together.
+    /// Where the log differs from the source's, if that is the error in `error_message`. Both
+    /// fields change together.
     pub divergence: Option<Divergence>,
     /// Failures in a row. With `None`, each FAILED adds 1.
     pub retry_attempt: Option<i16>,
-    /// The position at a stop.
+    /// The offset and leader epoch at which mirroring of the partition was stopped.
     pub last_mirror: Option<LastMirrorEpochsValue>,
-    /// Records below this offset are adopted.
+    /// Records below this offset were in the destination before the mirror started, so they do not
+    /// have truemirror's producer id.
     pub adopted_below: Option<i64>,
-    /// The generation of our producer id.
+    /// The generation of truemirror's producer id, which changes when an id has no epochs left.
     pub producer_generation: Option<i32>,
-    /// All known data loss of the copy.
+    /// All known data loss of the mirrored partition.
     pub doubts: Option<DataLoss>,
-    /// The history of the current period of mirroring.
+    /// The offsets of the current period of mirroring, from which a failback works out which
+    /// records both logs share.
     pub history: Option<History>,
-    /// The stage of a fill.
+    /// The new fill stage.
     pub fill_stage: Option<FillStage>,
 }
 
 impl PartitionWrite {
     /// Merges this write with an earlier one that was not sent. Keeps the data loss and the fill
     /// stage of the earlier write, because a new state does not cancel them. If this write has only
-    /// data loss or a stage, keeps all of the earlier write.
+    /// data loss or a fill stage, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
         let doubts = self.doubts.or(earlier.doubts);
         let fill_stage = self.fill_stage.or(earlier.fill_stage);
 
-        // A stage is written together with the history, and with the first offset that can hold
-        // fillers.
+        // A fill stage is written together with `history`, and with `adopted_below`, the first
+        // offset that can hold fillers. So these come from the write that has the stage.
         let (history, adopted_below) = match (self.fill_stage, earlier.fill_stage) {
             (Some(_), _) => (self.history, self.adopted_below),
             (None, Some(_)) => (None, earlier.adopted_below),
@@ -84,13 +87,16 @@ impl PartitionWrite {
 }
 
 impl PartitionValue {
-    /// The value after a write, with the same state epoch.
+    /// Returns the value after a write, with the same state epoch.
     ///
     /// Without explicit values, the previous state and the number of failures follow KIP-1279:
     /// FAILED adds 1 (a partition that waits for an operator keeps waiting); PAUSED, STOPPED and a
-    /// new start reset the number. `adopted_below` is cleared if the topic was an ordinary topic,
-    /// or may be another topic now. The fill stage outlasts every state, and a log that awaits the
-    /// cleaner is neither MIRRORING nor STOPPED.
+    /// new start reset the number.
+    ///
+    /// `adopted_below` is cleared when mirroring starts again after STOPPED, because clients could
+    /// write to the topic, and after a divergence, because the topic may have been recreated. No
+    /// change of state resets the fill stage. While the log cleaner still has fillers to remove,
+    /// the partition can be neither MIRRORING nor STOPPED.
     ///
     /// # Errors
     /// [`Refusal::StateEpoch`], [`Refusal::Transition`].
@@ -151,8 +157,8 @@ impl PartitionValue {
         })
     }
 
-    /// The number of failures in a row after a write of this state. A negative number stays: the
-    /// partition waits for an operator.
+    /// Returns the number of failures in a row after a write of this state. A further failure does
+    /// not change a negative number, which means that the partition waits for an operator.
     fn attempts_after(&self, written: Option<PartitionState>) -> i16 {
         let was_idle = matches!(
             self.state,
@@ -212,7 +218,8 @@ impl Draft<'_> {
     }
 }
 
-/// The position of a stop from the fields of a message; `None` if both are missing.
+/// Builds the position at which mirroring was stopped from the two fields of a message. Returns
+/// `None` if both are unset.
 pub fn last_mirror(epoch: LeaderEpoch, offset: i64) -> Option<LastMirrorEpochsValue> {
     (epoch != LeaderEpoch::NONE || offset >= 0).then_some(LastMirrorEpochsValue {
         last_mirror_epoch: epoch,
@@ -267,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_writes_keeps_both_the_fill_stage_and_the_state() {
+    fn merging_two_writes_keeps_both_the_partition_state_and_the_stage_of_filling_holes() {
         let history = |id| Some(History::unknown((TopicId([id; 16]), TopicId([9; 16]))));
         let stage = PartitionWrite {
             adopted_below: Some(5),

@@ -20,9 +20,11 @@ impl Draft<'_> {
             .permit()
     }
 
-    /// Grants the permit of a failover for these `log_ends`, at most once in the `turn` (period of
-    /// mirroring) that follows the failover. So records that a producer writes later are never
-    /// covered.
+    /// Called when the old active cluster returns after a failover. Grants a permit on behalf of
+    /// that failover, up to the `log_ends` that the cluster has now.
+    ///
+    /// This happens at most once in the period of mirroring that follows the failover, whose number
+    /// is `turn`. So records that a producer writes later are never covered.
     #[doc(hidden)]
     pub fn note_return(
         &mut self,
@@ -39,7 +41,8 @@ impl Draft<'_> {
             return;
         }
 
-        // Version 0.4.0 may have repaired this failover before an upgrade.
+        // Version 0.4.0 may already have run the repair for this failover, before an upgrade. The
+        // failover must not permit a second one.
         let is_repaired = has_note(NoteKind::Repaired);
         let has_permit = self
             .permit(mirror, topic)
@@ -55,8 +58,9 @@ impl Draft<'_> {
         self.set_note(mirror, topic, Note::Returned);
     }
 
-    /// Lifts the [guards](crate::failback::repair_guard) of a repair. A permit granted by the same
-    /// command keeps its log ends.
+    /// Stores an operator's permit without log end offsets, which overrides the [safety
+    /// checks](crate::failback::repair_guard) that block a repair. If the operator's command has
+    /// already stored a permit with log end offsets, that one stays.
     #[doc(hidden)]
     pub fn allow_repair(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self
@@ -67,8 +71,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Limits a permit to the records that a truncation has left. A producer could otherwise write
-    /// new records at covered offsets.
+    /// Lowers the end offsets of a permit to those after a truncation. Otherwise a producer could
+    /// write new records at the truncated offsets, and the permit would cover them too.
     #[doc(hidden)]
     pub fn narrow_permit(
         &mut self,
@@ -104,8 +108,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Adds lost offsets to those that no operator has acknowledged yet. The losses of one
-    /// partition become one range.
+    /// Stores offsets that retention removed before they were mirrored or saved. Adds them to the
+    /// earlier losses that no operator has acknowledged yet. The losses of one partition become one
+    /// range.
     #[doc(hidden)]
     pub fn note_expired(
         &mut self,
@@ -135,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_permits_one_repair_up_to_the_end_offsets_first_seen() {
+    fn a_failover_approves_one_truncation_of_the_old_cluster_up_to_the_end_offsets_first_seen() {
         let mirror = Arc::from("m");
         let topic = Arc::from("t");
         let shard = Shard::default();
@@ -164,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn stopping_a_topic_revokes_its_repair_permit() {
+    fn making_a_topic_writable_revokes_the_approval_to_remove_its_diverged_records() {
         let mirror = Arc::from("m");
         let topic = Arc::from("t");
         let shard = Shard::default();

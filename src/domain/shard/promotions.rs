@@ -1,9 +1,10 @@
 //! Records a *promotion* in the state topic: a switch or failover that makes this cluster active
-//! for topics of a pair of mirrors. It stops the topics, and stores the command from which both
-//! sites derive the mirroring direction (`failback::direction`).
+//! for topics of a *pair*, two mirrors in opposite directions. It *stops* the topics, which ends
+//! their mirroring and makes them writable. It also stores a command record, from which both sites
+//! derive the mirroring direction (`failback::direction`).
 //!
-//! A *turn* is one period of mirroring a topic in one direction, and a *claim* announces that a
-//! mirror is about to start one.
+//! A *turn* is one period of mirroring a topic in one direction. Before a mirror begins a turn, it
+//! announces that with a *claim* in the topic's state record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::state_topic::notes::NoteKind;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
 
-/// A command for a mirror that has a pair.
+/// A switch or failover command for a mirror that is part of a pair.
 #[derive(Clone, Debug)]
 pub struct Command {
     pub cause: PromotionCause,
@@ -24,18 +25,19 @@ pub struct Command {
     pub now_ms: i64,
     /// The command is for all topics, so new topics are also active on this cluster from now on.
     pub is_for_all: bool,
-    /// Both sites as the process knows them. The draft replaces the records of this site by the
-    /// current ones.
+    /// The state records of both sites, as this process last read them. The draft replaces those of
+    /// this site with the current ones.
     pub snapshot: Snapshot,
-    /// See [`Snapshot::next_generation`].
+    /// Orders this command after all earlier ones. See [`Snapshot::next_generation`].
     pub generation: i64,
-    /// Running consumers follow the move, so they need higher leader epochs.
+    /// Both clusters share one client address. Running consumers then move to this cluster without
+    /// a restart, so they need higher leader epochs than they saw on the other one.
     pub has_shared_address: bool,
 }
 
 impl Draft<'_> {
-    /// Replaces this site's records in a snapshot with current ones, because the snapshot comes
-    /// from a read model that can lag.
+    /// Replaces this site's state records in a snapshot with the current ones. The snapshot comes
+    /// from a cached view of the state topic, which can lag.
     #[doc(hidden)]
     pub fn renew_snapshot(&self, mirror: &Arc<str>, snapshot: &mut Snapshot) {
         snapshot.destination_commands = self.commands(&Scope::NewTopics.of(mirror));
@@ -55,7 +57,8 @@ impl Draft<'_> {
         site.is_unmirrored = self.unmirrored(mirror, topic).is_some();
     }
 
-    /// Stops topics, each independently, and records the `command` of a pair for them.
+    /// Stops topics, each independently. For a mirror of a pair, also stores the `command` for
+    /// them.
     #[doc(hidden)]
     pub fn stop_topics(
         &mut self,
@@ -78,7 +81,8 @@ impl Draft<'_> {
         outcomes
     }
 
-    /// Stops a topic if the mirror has it, and records that its clients use this cluster.
+    /// Stops a topic if the mirror has a state record of it, and stores that its clients now use
+    /// this cluster.
     fn promote_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -106,7 +110,8 @@ impl Draft<'_> {
             ..options
         };
         match self.stop_topic(mirror, topic, addition, options) {
-            // The mirror has never copied into this topic, so it is writable.
+            // The mirror has never written to this topic, so it is already writable and there is
+            // nothing to stop.
             Err(Refusal::UnknownTopic)
                 if is_only_claimed || facts.destination.log.id().is_some() => {}
             outcome => outcome?,
@@ -127,7 +132,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Writes the command record, and sets the stopped topic's turn to that of the record.
+    /// Writes the command record. If that has a later turn number than the stopped topic, also sets
+    /// the topic's turn to it.
     fn record_promotion(
         &mut self,
         mirror: &Arc<str>,
@@ -142,8 +148,9 @@ impl Draft<'_> {
             return;
         }
 
-        // The command overrides a stop made by version 0.3.0, using a turn in which nothing was
-        // copied.
+        // The command must override a stop that version 0.3.0 made. That version stores no command
+        // records and compares only turn numbers. So this site stores a later turn, in which
+        // nothing was mirrored.
         if self.topic(mirror, topic).is_none() {
             let stopped = TopicValue {
                 desired: DesiredState::Stopped,
@@ -167,15 +174,16 @@ impl Draft<'_> {
         let commands = new_topics_after_command(&snapshot, command.cause, command.now_ms);
         self.set_commands(key, Some(commands.raised_to(command.generation)));
 
-        // Each claim was planned before this command, and would begin to copy into a topic that the
-        // command has given to the clients.
+        // The existing claims were made before this command. Each would start mirroring into a
+        // topic that the command has just made active for clients, so they are withdrawn.
         for topic in self.claimed_topics(mirror) {
             self.withdraw_claim(mirror, &topic);
         }
     }
 
-    /// Stops the copies that someone has made writable manually, and records a conflict for each.
-    /// Returns the topics that it stopped.
+    /// Stops the mirrored topics that someone has made writable manually, by removing their config
+    /// overrides. Clients may now write to both clusters, so this stores a conflict between the
+    /// sites for each topic. Returns the topics that it stopped.
     #[doc(hidden)]
     pub fn release_topics(
         &mut self,
@@ -183,8 +191,8 @@ impl Draft<'_> {
         mut topics: Vec<Arc<str>>,
         command: &Command,
     ) -> Vec<Arc<str>> {
-        // If the topic was stopped since its configs were read, the stop itself may have removed
-        // the overrides.
+        // Skip a topic that was stopped after its configs were read. That stop, and not a person,
+        // may have removed the overrides.
         topics.retain(|topic| {
             let commands = self.commands(&Scope::Topic(Arc::clone(topic)).of(mirror));
             let recorded = commands.zip(self.topic(mirror, topic));
@@ -200,8 +208,9 @@ impl Draft<'_> {
             };
             let outcome = self.promote_topic(mirror, topic, None, options, command);
             if outcome.is_ok() {
-                // The operator has set the configs, and the groups belong to the clients. Only the
-                // ACLs of the mirror are left to remove.
+                // The operator has already set the configs, and the consumer offsets now belong to
+                // the clients. So the stop neither restores configs nor syncs offsets, and only
+                // removes the mirror's ACLs.
                 self.update_topic(mirror, topic, |new| {
                     new.restored_configs.clear();
                     new.last_round_made = true;

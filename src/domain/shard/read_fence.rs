@@ -11,7 +11,8 @@ use crate::topics::read_fence::ReadFences;
 use crate::topics::write_fence::may_take_over;
 
 impl Draft<'_> {
-    /// The fences in the log.
+    /// Returns a mirror's read fences as they are in the state topic, without this draft's pending
+    /// changes.
     #[doc(hidden)]
     pub fn read_fences(&self, mirror: &Arc<str>) -> ReadFences {
         notes_of(&self.shard.notes, NoteKind::ReadFence, mirror)
@@ -19,8 +20,9 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Records the denied principals before their ACLs are created. False if a stop came first: it
-    /// would miss these ACLs.
+    /// Stores the denied principals before their ACLs are created. Returns false if a switch or
+    /// failover has already stopped the mirroring of the topic, because nothing would then remove
+    /// the new ACLs.
     #[doc(hidden)]
     pub fn set_read_fence(
         &mut self,

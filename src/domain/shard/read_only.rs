@@ -9,8 +9,9 @@ use super::Draft;
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
-    /// Records the ACLs of these topics as ours, before they are created. Returns the topics that
-    /// were recorded. Skips topics that an operator has stopped in the meantime.
+    /// Stores that the ACLs of these topics are truemirror's, before they are created. Returns the
+    /// topics for which that was stored. Skips topics whose mirroring an operator has stopped in
+    /// the meantime.
     pub fn own_denials(
         &mut self,
         mirror: &Arc<str>,
@@ -27,8 +28,8 @@ impl Draft<'_> {
         recorded
     }
 
-    /// Records that these topics have no ACL of ours. The caller has removed the ACLs first, so
-    /// none is left without a record.
+    /// Stores that these topics have no ACL of truemirror's. The caller has removed the ACLs first,
+    /// so no ACL is left that the state topic does not know about.
     pub fn forget_denials(
         &mut self,
         mirror: &Arc<str>,

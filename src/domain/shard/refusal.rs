@@ -1,4 +1,4 @@
-//! The errors with which the coordinator of the state topic rejects a request, such as a partition
+//! The errors with which a request to change the mirroring state is rejected, such as a partition
 //! state change or an operator's start, stop, pause or resume. The messages are shown to the
 //! operator.
 
@@ -11,12 +11,13 @@ use crate::state_topic::state::PartitionState;
 /// Why a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// Another request changed the state first.
+    /// Another request changed the state first, so its version number (*state epoch*) is not the
+    /// expected one.
     #[error("the state changed in the meantime: expected state epoch {expected}, found {current}")]
     StateEpoch {
-        /// The state epoch of the request.
+        /// The state epoch that the request expects.
         expected: i32,
-        /// The state epoch in the log.
+        /// The state epoch in the state topic.
         current: i32,
     },
     /// The transition is not allowed.
@@ -30,7 +31,7 @@ pub enum Refusal {
     /// The mirror does not exist.
     #[error("there is no mirror with this name")]
     UnknownMirror,
-    /// The mirror has no record: it was deleted or has not begun.
+    /// The mirror has no record in the state topic: it was deleted or has not started yet.
     #[error(
         "the mirror was deleted or has not started yet. It starts with all configured topics once \
          its source is reachable. After a deletion, restart its processes first"
@@ -48,7 +49,7 @@ pub enum Refusal {
          and try again"
     )]
     Overtaken,
-    /// A topic that is to be stopped cannot be paused.
+    /// A topic whose mirroring is stopped or stopping cannot be paused.
     #[error("the topic is stopped or stopping, which cannot be undone")]
     BeingStopped,
     /// Only a paused topic can be resumed.
@@ -57,13 +58,14 @@ pub enum Refusal {
     /// Only a stopped topic can be started.
     #[error("the topic is paused; resume it instead")]
     NotStopped,
-    /// The mirror has a topic whose stop is not complete.
+    /// The mirror cannot be deleted, because mirroring of this topic has not stopped completely.
     #[error(
         "topic {0} is not completely stopped: it is still mirrored, or still has its config \
          overrides or the ACL that denies Write; stop all topics of the mirror first"
     )]
     NotEmpty(Arc<str>),
-    /// A rejection from another process that coordinates the state.
+    /// A rejection that is known only as text, such as one from another truemirror process to which
+    /// the request was forwarded.
     #[error("{0}")]
     Elsewhere(Arc<str>),
 }

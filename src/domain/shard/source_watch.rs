@@ -8,8 +8,9 @@ use super::Draft;
 use crate::state_topic::source_watch::SourceWatch;
 
 impl Draft<'_> {
-    /// Records a watch that was computed from the topic's record with `state_epoch`. False if a
-    /// command has changed the record since.
+    /// Stores the latest results of watching a topic. They were computed from the version
+    /// `state_epoch` of the topic's state record. Returns false and writes nothing if a command has
+    /// changed that record since.
     #[doc(hidden)]
     pub fn record_watch(
         &mut self,

@@ -1,6 +1,7 @@
-//! Maintains the *stop note* of a topic, the record in the state topic that describes a switch or
-//! failover. It is written when an operator stops the topic, and later gets the result, including
-//! any records that were not mirrored. Acknowledging those missing records removes it.
+//! To *stop* a topic is to end its mirroring and make it writable, as a failover does. This file
+//! maintains the *stop note*, the record in the state topic that describes such a stop. It is
+//! written when an operator stops the topic, and later gets the result, including any records that
+//! were not mirrored. Acknowledging those missing records removes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{StopNote, StopResult};
 use crate::state_topic::values::Addition;
 
-/// The facts about a stop that the state partition of its mirror does not have.
+/// The facts about a stop that the caller must supply, because they are not in the state topic
+/// partition of the mirror.
 #[derive(Clone, Debug, Default)]
 pub struct StopFacts {
-    /// The source has listed its topics for this stop.
+    /// The source has responded to a request for its topics during this stop.
     pub source_has_answered: bool,
     /// The topics with a partition that an earlier stop has left STOPPED.
     pub still_stopped: BTreeSet<Arc<str>>,
@@ -27,9 +29,10 @@ impl Draft<'_> {
         self.note(&NoteKind::Stop.of(mirror, topic))?.stop()
     }
 
-    /// Stops topics for an operator, and writes a note for each topic whose clients this stop moves
-    /// off the source. A repeated stop keeps the first note, unless clients of a pair may have used
-    /// the other cluster since then, as in a conflict.
+    /// Stops topics for an operator, and writes a stop note for each topic whose clients move off
+    /// the source with this stop. A repeated stop keeps the first note, unless clients may have
+    /// used the other cluster since then. That is possible with two mirrors in opposite directions,
+    /// for example after a failover at both sites.
     #[doc(hidden)]
     pub fn stop_noted_topics(
         &mut self,
@@ -50,7 +53,8 @@ impl Draft<'_> {
         let outcomes = self.stop_topics(mirror, topics, options, command);
 
         for ((topic, _), outcome) in topics.iter().zip(&outcomes) {
-            // A topic that was first recorded by this stop is copied during the stop.
+            // A topic that the source has only just created gets its first state record from this
+            // stop. It is mirrored before the stop completes, so it needs a note too.
             let is_added = self.stop_note(mirror, topic).is_none()
                 && self
                     .topic(mirror, topic)
@@ -65,8 +69,9 @@ impl Draft<'_> {
                 continue;
             }
 
-            // Clients may have used the other cluster since an earlier stop, while retention
-            // continued here. So the log start offsets are recorded again.
+            // `ActiveFrom` has the log start offsets from when this cluster became active. Clients
+            // may have used the other cluster since an earlier stop, while retention continued
+            // here. So the offsets are removed, and will be stored again.
             self.remove_note(NoteKind::ActiveFrom.of(mirror, topic));
             if ends_copy || is_promoted {
                 let note = StopNote {
@@ -81,8 +86,9 @@ impl Draft<'_> {
         outcomes
     }
 
-    /// True if the source was down when this topic was stopped, and has been seen since or is no
-    /// longer watched. It may then have become active without this site's knowledge.
+    /// True if the source was down when this topic was stopped, and may have returned: truemirror
+    /// has reached it since, or no longer checks it for new records. The source may then have
+    /// become active without this site's knowledge.
     fn has_source_returned(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let was_dead = self
             .stop_note(mirror, topic)
@@ -93,7 +99,7 @@ impl Draft<'_> {
         was_dead && watch.is_some_and(|watch| watch.is_over || !watch.partitions.is_empty())
     }
 
-    /// The topics of a pair whose clients may use the other cluster until this command.
+    /// Returns the topics whose clients may have been using the other cluster up to this command.
     fn promoted_by(&self, mirror: &Arc<str>, command: &Command) -> BTreeSet<Arc<str>> {
         let mut snapshot = command.snapshot.clone();
         self.renew_snapshot(mirror, &mut snapshot);
@@ -103,7 +109,8 @@ impl Draft<'_> {
         topics.into_keys().collect()
     }
 
-    /// The keys of the [`Note::FailoverTime`] for the failovers that this draft completes.
+    /// Returns the keys of the [`Note::FailoverTime`] notes that are due: one for each failover
+    /// that gets its result in this draft.
     #[doc(hidden)]
     pub fn due_failover_times(&self) -> Vec<NoteKey> {
         let has_result = |note: Option<&Note>| {
@@ -123,8 +130,8 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Ends the wait for the source, if the stop of the topic is not complete. The records that are
-    /// not copied yet stay at the source, and the result of the stop counts them.
+    /// Makes an incomplete stop of the topic give up waiting for the source. The records that are
+    /// not mirrored yet stay at the source, and the result of the stop counts them as missing.
     #[doc(hidden)]
     pub fn abandon_source(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let is_stopping = self.topic(mirror, topic).is_some_and(|record| {
@@ -139,7 +146,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Records the result of a stop that has none yet.
+    /// Stores the result of a stop, unless it already has one.
     #[doc(hidden)]
     pub fn record_stop_result(&mut self, mirror: &Arc<str>, topic: &Arc<str>, result: StopResult) {
         let Some(note) = self.stop_note(mirror, topic) else {
@@ -203,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_stop_of_a_mirrored_topic_writes_a_stop_note() {
+    fn a_repeated_or_dry_run_failover_keeps_the_stored_details_of_the_first_failover() {
         let first = StopFacts {
             source_has_answered: true,
             ..StopFacts::default()

@@ -11,7 +11,8 @@ use crate::state_topic::values::{Addition, Raise, TopicValue};
 /// The options of a stop request that apply to each of its topics.
 #[derive(Clone, Copy, Debug)]
 pub struct StopOptions {
-    /// The offset of the state topic at which the sender has checked the request.
+    /// The end offset of the state topic partition when the sender checked the request. If the
+    /// topic's state has changed since, the request is rejected.
     pub seen_offset: Option<i64>,
     pub dry_run: bool,
     /// The request is for all topics of the mirror.
@@ -21,8 +22,9 @@ pub struct StopOptions {
 }
 
 impl Draft<'_> {
-    /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets
-    /// no additions: its copy ends where it is.
+    /// Stops a topic. With [`Addition::Topic`], the topic is new and needs no state record yet. The
+    /// stop of a paused topic does not wait for new partitions, because nothing more is mirrored
+    /// into it.
     #[doc(hidden)]
     pub fn stop_topic(
         &mut self,
@@ -61,9 +63,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or
-    /// accepted the destination topic. Otherwise a new topic loses its record, because there is
-    /// nothing to stop.
+    /// Lets a stop that was waiting for a new topic or new partitions proceed. `exists` says that
+    /// the mirror has created the destination topic, or accepted an existing one. Otherwise the
+    /// state record of a new topic is removed, because there is nothing to stop.
     #[doc(hidden)]
     pub fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
         match self.topic(mirror, topic).and_then(|old| old.stop_adds) {
@@ -72,7 +74,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Records an unknown topic as stopped if all topics of the mirror are. True if it did.
+    /// Stores a topic that has no state record as stopped, which leaves it to the clients of the
+    /// destination. Does so only if all other topics of the mirror are stopped, and returns true if
+    /// it did.
     #[doc(hidden)]
     pub fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_stopped = |value: &TopicValue| value.desired == DesiredState::Stopped;
@@ -124,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_added_by_a_stop_stays_recorded_only_if_it_was_copied() {
+    fn a_new_source_topic_found_during_a_failover_stays_recorded_only_if_it_was_mirrored() {
         let shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");
@@ -153,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_recorded_as_stopped_is_found_until_it_is_started() {
+    fn a_topic_counts_as_stopped_until_its_mirroring_is_started_again() {
         let mut shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");
@@ -175,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_does_not_wait_for_new_partitions_after_a_start_or_a_pause() {
+    fn a_failover_does_not_wait_for_new_partitions_after_mirroring_was_restarted_or_paused() {
         let shard = Shard::default();
         let m = Arc::from("m");
         let t = Arc::from("t");

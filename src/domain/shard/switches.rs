@@ -10,19 +10,21 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::values::TopicValue;
 
-/// The record of a switch has the names of its topics, and must fit into a batch of the state
-/// topic.
+/// The limit for the total length of the topic names in a switch. Its state record has all these
+/// names, and must fit into one batch of the state topic.
 const NAME_BYTES: usize = 200_000;
 
 /// The topics that a request for a switch selects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Selected {
-    /// The switch to follow; 0 if none runs or begins.
+    /// The id of the switch that has begun or was already running, with which the caller can follow
+    /// its progress. 0 if there is none.
     pub id: i32,
+    /// A switch of the same topics was already running, so no new one has begun.
     pub was_running: bool,
     /// The topics to switch, sorted.
     pub topics: Vec<Arc<str>>,
-    /// The topics that were stopped before.
+    /// The selected topics whose mirroring had already been stopped.
     pub stopped: Vec<Arc<str>>,
 }
 
@@ -132,7 +134,8 @@ impl Draft<'_> {
         selected
     }
 
-    /// Writes the record of a switch that is still at the step `from`. False if it is not.
+    /// Replaces the state record of a switch with `value`, if the switch is still at the step
+    /// `from`. Returns false if it is not.
     #[doc(hidden)]
     pub fn advance_switch(
         &mut self,
@@ -149,11 +152,12 @@ impl Draft<'_> {
         is_current
     }
 
-    /// Stops all topics of a switch that is still at the step `from`. False if it is not, or if a
-    /// topic is not mirrored any more.
+    /// Stops the mirroring of all topics of a switch that is still at the step `from`. Returns
+    /// false if it is not, or if one of its topics is no longer mirrored.
     ///
-    /// The record of the switch comes first: it is the decision. If only a part of the records
-    /// reaches the log, the next coordinator repeats the call from [`SwitchStep::Stop`].
+    /// The state record of the switch is written before those of the topics, because it is the
+    /// decision to complete the switch. If only some of the records reach the log, the process that
+    /// continues the switch repeats this call with `from` set to [`SwitchStep::Stop`].
     #[doc(hidden)]
     pub fn stop_switch(
         &mut self,
@@ -180,7 +184,8 @@ impl Draft<'_> {
             return false;
         }
 
-        // Only a topic without a record is rejected, and it has nothing to stop.
+        // Errors are ignored: only a topic without a state record is rejected, and it has no
+        // mirroring to stop.
         let outcomes = self.stop_topics(mirror, &topics, options, command);
         for ((topic, _), outcome) in topics.iter().zip(outcomes) {
             if outcome.is_ok() {
@@ -245,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_either_stops_its_topics_or_is_aborted_but_never_both() {
+    fn a_planned_switch_either_makes_its_topics_writable_or_is_aborted_but_never_both() {
         let (shard, m, value) = switching();
         let giving_up = SwitchValue {
             step: SwitchStep::GivingUp,
@@ -264,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_or_a_stop_of_one_topic_keeps_the_switch_from_stopping_any() {
+    fn a_planned_switch_makes_no_topic_writable_if_one_of_them_was_paused_or_stopped() {
         for change in [TopicChange::Pause, TopicChange::Stop] {
             let (shard, m, value) = switching();
             let mut draft = Draft::new(&shard);

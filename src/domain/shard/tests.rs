@@ -41,7 +41,7 @@ fn commit(shard: &mut Shard, log: &mut Vec<StateRecord>, records: Vec<StateRecor
 }
 
 #[test]
-fn a_later_write_replaces_the_state_and_keeps_the_data_loss() {
+fn a_later_partition_state_write_replaces_an_unsent_one_but_keeps_its_data_loss_report() {
     let gap = |from| DataLoss::default().with_gap(from, 100);
     let doubting = |write: PartitionWrite, from| PartitionWrite {
         doubts: Some(gap(from)),
@@ -118,7 +118,7 @@ fn retry_attempts_are_counted_and_reset_as_kip_1279_specifies() {
 }
 
 #[test]
-fn a_write_without_a_change_adds_no_record() {
+fn writing_an_unchanged_partition_state_appends_nothing_to_the_state_topic() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     let mut draft = Draft::new(&shard);
@@ -131,7 +131,7 @@ fn a_write_without_a_change_adds_no_record() {
 }
 
 #[test]
-fn a_stale_state_epoch_and_a_forbidden_transition_are_rejected() {
+fn a_partition_state_write_with_a_stale_version_or_a_forbidden_transition_is_rejected() {
     let shard = Shard::default();
     let mut draft = Draft::new(&shard);
     draft.write_partition(&key(0), &to(LogTruncation)).unwrap();
@@ -213,7 +213,7 @@ fn start_pause_resume_and_stop_follow_the_allowed_transitions() {
 }
 
 #[test]
-fn a_divergence_is_stored_with_its_error_and_a_restart_clears_the_adopted_offset() {
+fn a_divergence_is_stored_with_its_error_and_cleared_when_mirroring_starts_over() {
     let divergence = Some(Divergence {
         destination_topic_id: TopicId([1; 16]),
         offset: 7,
@@ -279,7 +279,7 @@ fn the_configs_to_restore_are_updated_only_while_the_topic_is_mirroring() {
         draft.change_topic(&mirror, &topic, change, None).unwrap();
         refuses(&mut draft);
     }
-    // Its configs are restored, and it is to be mirrored again.
+    // The topic's configs have been restored, and then its mirroring is started again.
     draft.remember_topic(&mirror, &topic, TopicValue::default());
     refuses(&mut draft);
     let change = TopicChange::Start;
@@ -288,7 +288,7 @@ fn the_configs_to_restore_are_updated_only_while_the_topic_is_mirroring() {
 }
 
 #[test]
-fn a_topic_that_is_forgotten_is_not_part_of_the_mirror() {
+fn a_topic_whose_state_record_was_removed_is_no_longer_part_of_the_mirror() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let mut shard = Shard::default();
     let mut log = Vec::new();
@@ -308,7 +308,7 @@ fn a_topic_that_is_forgotten_is_not_part_of_the_mirror() {
 }
 
 #[test]
-fn a_topic_is_marked_for_recreation_only_while_mirroring_and_keeps_the_mark() {
+fn only_a_mirroring_topic_can_be_marked_for_recreation_and_other_updates_keep_the_mark() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let source = TopicId([9; 16]);
     let old = TopicId([1; 16]);
@@ -318,7 +318,8 @@ fn a_topic_is_marked_for_recreation_only_while_mirroring_and_keeps_the_mark() {
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     assert_eq!(draft.topic(&mirror, &topic).unwrap().state_epoch, 1);
-    // Config overrides were being applied at the same time.
+    // Another job applies the config overrides at the same time, and stores the topic id that it
+    // has seen.
     let seen = TopicValue {
         source_topic_id: source,
         destination_topic_id: new,
@@ -366,7 +367,7 @@ fn a_value_is_rewritten_if_a_stale_record_follows_it_in_the_log() {
 }
 
 #[test]
-fn a_lost_state_log_is_restored_from_memory_unless_a_coordinator_took_over() {
+fn a_lost_state_topic_is_restored_from_memory_unless_a_process_already_writes_the_new_one() {
     let partition = |index, state_epoch| StateRecord {
         key: StateKey::Partition(key(index)),
         value: Some(StateValue::Partition(PartitionValue {
@@ -412,7 +413,7 @@ fn a_lost_state_log_is_restored_from_memory_unless_a_coordinator_took_over() {
 }
 
 #[test]
-fn repair_notes_are_removed_when_someone_else_replaces_the_destination_topic() {
+fn a_repair_approval_is_dropped_when_someone_else_recreates_the_destination_topic() {
     let mirror: Arc<str> = "m".into();
     let topic: Arc<str> = "t".into();
     let with_copy = |byte| TopicValue {
@@ -427,7 +428,8 @@ fn repair_notes_are_removed_when_someone_else_replaces_the_destination_topic() {
     draft.set_note(&mirror, &topic, Note::Repaired([].into()));
     draft.set_note(&mirror, &topic, Note::RepairAllowed(Default::default()));
 
-    // truemirror recreates the topic itself, and must remember that it has done so.
+    // truemirror recreates the topic itself to repair it. The state records about that repair must
+    // stay.
     let source_id = TopicId::default();
     draft.mark_topic(&mirror, &topic, source_id, TopicId([1; 16]), true);
     draft.remember_topic(&mirror, &topic, with_copy(0));
@@ -440,7 +442,7 @@ fn repair_notes_are_removed_when_someone_else_replaces_the_destination_topic() {
 }
 
 #[test]
-fn deleting_a_mirror_removes_all_of_its_records() {
+fn deleting_a_mirror_removes_all_of_its_state_records() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     let (mirror, other): (Arc<str>, Arc<str>) = ("m".into(), "other".into());
@@ -479,7 +481,7 @@ fn topics_of_a_deleted_mirror_cannot_be_started() {
     draft.remember_mirror(&mirror, &"id".into(), false, 1);
     assert_eq!(start(&mut draft, &topic), Err(Refusal::UnknownTopic));
     draft.remember_topic(&mirror, &topic, TopicValue::default());
-    // The topic is not in the log yet.
+    // The topic's state record is only in the draft, and not in the log yet.
     let mirrored = Err(Refusal::NotEmpty(Arc::clone(&topic)));
     assert_eq!(draft.delete_mirror(&mirror, false), mirrored);
     let stop = draft.change_topic(&mirror, &topic, TopicChange::Stop, None);
@@ -496,7 +498,7 @@ fn topics_of_a_deleted_mirror_cannot_be_started() {
 }
 
 #[test]
-fn acls_belong_to_the_mirror_that_created_them_until_their_records_are_removed() {
+fn copied_acls_belong_to_the_mirror_that_created_them_until_their_state_records_are_removed() {
     let mut shard = Shard::default();
     let mut log = Vec::new();
     let (mirror, other): (Arc<str>, Arc<str>) = ("m".into(), "other".into());
@@ -529,7 +531,7 @@ fn acls_belong_to_the_mirror_that_created_them_until_their_records_are_removed()
 }
 
 #[test]
-fn the_first_cluster_id_stays_unless_another_is_confirmed() {
+fn the_first_source_cluster_id_stays_stored_unless_another_is_confirmed() {
     let shard = Shard::default();
     let mirror: Arc<str> = "m".into();
     let mut draft = Draft::new(&shard);
@@ -577,7 +579,8 @@ fn requests() -> impl Strategy<Value = Request> {
     ]
 }
 
-/// Which of the batch's records reach the log, and whether the coordinator learns that they did.
+/// Whether the records of a batch reach the log, and whether the writing process learns that they
+/// did.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Answered,
@@ -589,7 +592,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     /// Each batch of requests is appended, lost, or appended without a response. In the last two
-    /// cases the coordinator reloads the log. Its state always equals a reread of the log, and
+    /// cases the writing process reloads the log. Its state always equals a reread of the log, and
     /// every successful request is in the log.
     #[test]
     fn the_state_in_memory_always_equals_a_reread_of_the_log(
@@ -686,7 +689,7 @@ fn a_stopped_topic_stays_recorded_after_its_mirror_is_deleted() {
 }
 
 #[test]
-fn the_rescue_topic_name_is_kept_until_the_next_repair_begins() {
+fn the_name_of_the_topic_with_saved_diverged_records_is_kept_until_the_next_repair() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
     let source = TopicId([9; 16]);
     let old = TopicId([1; 16]);
@@ -698,9 +701,10 @@ fn the_rescue_topic_name_is_kept_until_the_next_repair_begins() {
     assert!(draft.topic(&mirror, &topic).is_none(), "an unknown topic");
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     draft.name_rescue_topic(&mirror, &topic, name());
-    // A pause interrupts the repair. Its records must not be saved twice.
+    // A pause interrupts the repair. The name of the rescue topic, to which the repair saves the
+    // diverged records, must stay, so that they are not saved twice.
     assert!(draft.mark_topic(&mirror, &topic, source, old, false));
-    // The next coordinator continues, and records the new topic.
+    // Another process continues the repair, and stores the id of the recreated topic.
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
     assert!(draft.mark_topic(&mirror, &topic, source, new, false));
     draft.remember_topic(&mirror, &topic, TopicValue::default());
@@ -708,7 +712,7 @@ fn the_rescue_topic_name_is_kept_until_the_next_repair_begins() {
     assert_eq!(shown(&draft), name());
     assert!(draft.mark_topic(&mirror, &topic, source, new, true));
     assert_eq!(shown(&draft), None);
-    // A truncation keeps the id.
+    // A repair by truncation keeps the topic id. The next repair must still get a new rescue topic.
     draft.name_rescue_topic(&mirror, &topic, name());
     draft.close_rescue(&mirror, &topic);
     assert!(draft.mark_topic(&mirror, &topic, source, new, false));

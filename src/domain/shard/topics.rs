@@ -2,8 +2,9 @@
 //! resume), its topic ids, the configs to restore when mirroring stops, and the progress of a
 //! repair. The methods extend `Draft`, the pending changes to a state topic partition.
 //!
-//! A topic is *held* while truemirror's config overrides apply to it. A *turn* is one period of
-//! mirroring it in one direction.
+//! To *stop* a topic is to end its mirroring and make it writable. A *repair* truncates or
+//! recreates a diverged destination topic, after saving the records that exist only there to a
+//! *rescue topic*.
 
 use std::sync::Arc;
 
@@ -36,10 +37,10 @@ pub enum TopicChange {
 }
 
 impl Draft<'_> {
-    /// Changes the desired state of a topic. True if the state is new.
+    /// Changes the desired state of a topic. Returns true if it had another desired state before.
     ///
-    /// `seen_offset` is the end of the state partition when the request was checked. If the topic
-    /// has changed since, the request is rejected.
+    /// `seen_offset` is the end offset of the state topic partition when the request was checked.
+    /// If the topic has changed since, the request is rejected.
     ///
     /// # Errors
     /// See [`Refusal`].
@@ -58,8 +59,9 @@ impl Draft<'_> {
 
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
-            // A start begins a new turn, so the number and the claim of the last turn are cleared.
-            // A mirror with a pair numbers the new turn in `start_turn`.
+            // A start begins a new period of mirroring. So the number of the last period (`turn`)
+            // and the announcement that a new one will begin (`claim`) are cleared. A mirror that
+            // has a reverse mirror then numbers the new period in `start_turn`.
             if change == TopicChange::Start {
                 new.turn = 0;
                 new.claim = None;
@@ -73,7 +75,7 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// The desired state after [`Draft::change_topic`], without the change.
+    /// Returns the desired state that [`Draft::change_topic`] would set, without changing anything.
     ///
     /// # Errors
     /// See [`Refusal`].
@@ -98,7 +100,8 @@ impl Draft<'_> {
 
         let old = record.ok_or(Refusal::UnknownTopic)?;
 
-        // A record of this draft is later than every offset that a request can have seen.
+        // A pending record of this draft will be appended after every offset that a request can
+        // have seen.
         let written_at = if self.latest.contains_key(&key) {
             Some(i64::MAX)
         } else {
@@ -120,11 +123,13 @@ impl Draft<'_> {
         }
     }
 
-    /// Records a topic as the mirror has `seen` it, before the mirror works on it.
+    /// Stores a topic as the mirror has `seen` it on the clusters, before the mirror works on it.
     ///
-    /// The caller's view can be older than the record. So every field that a command or another
-    /// step writes keeps its recorded value. The first number of partitions and the configs of a
-    /// bulk fill stay only while the same destination topic is held.
+    /// The caller's view can be older than the topic's state record. So every field that a command
+    /// or another job writes keeps its stored value. Two values stay only while the same
+    /// destination topic still has truemirror's config overrides: the partition count from when
+    /// mirroring began, and the configs to restore after empty offsets have been filled with
+    /// placeholder records.
     pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut seen: TopicValue) {
         let old = self.topic(mirror, topic);
         let held_record = old.filter(|old| {
@@ -165,9 +170,10 @@ impl Draft<'_> {
             return;
         }
 
-        // A recreation by truemirror keeps the id until `mark_topic`, so somebody else has replaced
-        // the copy. The new topic has had no repair, and no operator has seen what a repair would
-        // remove from it.
+        // When truemirror recreates a topic, the stored id changes only in `mark_topic`. So a
+        // different id here means that somebody else has replaced the destination topic. What is
+        // stored about repairs does not apply to the new topic: it has had none, and no operator
+        // has seen what a repair would remove from it.
         let old_id = old.map(|old| old.destination_topic_id).unwrap_or_default();
         if !old_id.may_have_become(new.destination_topic_id) {
             self.remove_note(NoteKind::Repaired.of(mirror, topic));
@@ -176,17 +182,17 @@ impl Draft<'_> {
         self.put_topic(mirror, topic, new);
     }
 
-    /// Adds a topic to the mirror, unless it already has a record.
+    /// Adds a topic to the mirror, unless it already has a state record.
     pub fn begin_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_none() {
             self.put_topic(mirror, topic, TopicValue::default());
         }
     }
 
-    /// Removes the record of a topic that the mirror has not changed: the topic belongs to another
-    /// mirror, its creation has failed, or only a claim or a stop has recorded it. The caller must
-    /// be sure of this, because the config values that a stop would restore are removed with the
-    /// record.
+    /// Removes the state record of a topic that the mirror has not changed: the topic belongs to
+    /// another mirror, its creation has failed, or it was only stored in preparation for a start or
+    /// a stop. The caller must be sure of this, because the state record has the config values that
+    /// a stop would restore.
     pub fn forget_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_some() {
             self.put(topic_key(mirror, topic), None);
@@ -194,8 +200,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Records the values that `stop` restores for the overridden configs. Returns false and writes
-    /// nothing if the topic is stopping or stopped.
+    /// Updates the values that a stop restores for the overridden configs. Returns false and writes
+    /// nothing unless the topic is being mirrored and has the overrides.
     pub fn renew_restored(
         &mut self,
         mirror: &Arc<str>,
@@ -212,11 +218,12 @@ impl Draft<'_> {
         is_held
     }
 
-    /// Records the ids of a topic. With `recreating`, it also marks the destination topic for a
-    /// [recreation or truncation](crate::failback::recreate), and without, it removes that mark.
+    /// Stores the ids of a topic. With `recreating`, it also marks the destination topic as under
+    /// repair, by [recreation or truncation](crate::failback::recreate). Without, it removes that
+    /// mark.
     ///
-    /// Returns false and writes nothing if the topic should get the mark but its desired state is
-    /// not MIRRORING: clients may use a stopped topic, and an operator has halted a paused one.
+    /// Returns false and writes nothing if the topic should be marked but its desired state is not
+    /// MIRRORING: clients may use a stopped topic, and an operator has halted a paused one.
     pub fn mark_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -237,7 +244,8 @@ impl Draft<'_> {
         let rescue_is_open = old.rescue_is_open && is_same_topic;
         let begins_recreation = recreating && old.recreating != mark && !rescue_is_open;
 
-        // The rescue topic of an earlier recreation has other records.
+        // A new repair gets a new rescue topic, because that of an earlier repair holds other
+        // records.
         let rescue_topic = if begins_recreation {
             None
         } else {
@@ -265,8 +273,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Records the rescue topic of a topic, before truemirror creates it; `None` if there are no
-    /// records to save.
+    /// Stores the name of a topic's rescue topic, before truemirror creates it; `None` if there are
+    /// no records to save.
     pub fn name_rescue_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -281,14 +289,14 @@ impl Draft<'_> {
         });
     }
 
-    /// Records that the rescued records have been truncated from their topic. The next repair gets
-    /// a new rescue topic.
+    /// Stores that the records in the rescue topic have been truncated from their original topic.
+    /// The next repair gets a new rescue topic.
     pub fn close_rescue(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| new.rescue_is_open = false);
     }
 
-    /// Changes the record of a topic. Writes nothing if the topic has no record, or if the record
-    /// stays the same.
+    /// Changes the state record of a topic. Writes nothing if the topic has none, or if it stays
+    /// the same.
     pub(super) fn update_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -305,10 +313,11 @@ impl Draft<'_> {
         }
     }
 
-    /// Writes the record of a topic with its next state epoch.
+    /// Writes the state record of a topic with its next version number (state epoch).
     pub(super) fn put_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut value: TopicValue) {
         value.state_epoch = value.state_epoch.saturating_add(1);
-        // Producers belong at the source of a topic that is mirrored, so there is nothing to watch.
+        // `source_watch` looks for producers that still write to the source after a stop. While the
+        // topic is mirrored, producers are meant to write there.
         if value.desired != DesiredState::Stopped {
             value.source_watch = None;
         }

@@ -1,6 +1,7 @@
-//! The two mirrors of a pair take *turns*: only one of them mirrors a topic at a time. Before it
-//! starts, a mirror *claims* the topic in the state topic, and then either confirms or withdraws
-//! the claim. This file writes those records. `failback::planner` decides whose turn it is.
+//! A *pair* is two mirrors in opposite directions. They take *turns*: only one of them mirrors a
+//! topic at a time. Before it starts, a mirror announces that with a *claim* in the topic's state
+//! record, and then either confirms or withdraws the claim. This file writes those records to the
+//! state topic. `failback::planner` decides whose turn it is.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Claim, TopicValue};
 
 impl Draft<'_> {
-    /// Records the pair of a recorded mirror.
+    /// Stores the name of the reverse mirror, if this mirror has a state record.
     #[doc(hidden)]
     pub fn name_pair(&mut self, mirror: &Arc<str>, pair: Option<Arc<str>>) {
         if let Some(mut value) = self.mirror(mirror).filter(|old| old.pair != pair).cloned() {
@@ -19,8 +20,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Claims a topic, which stays stopped. Returns its record, or `None` if the topic is already
-    /// being mirrored, has ended or is no longer mirrored, or if the mirror is deleted.
+    /// Claims a topic, without starting to mirror it. Returns its state record. Returns `None` if
+    /// the topic is already being mirrored, if it was deleted or dropped from the mirror, or if the
+    /// mirror is deleted.
     #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let is_active = self.mirror(mirror).is_some_and(|record| !record.deleting);
@@ -45,9 +47,11 @@ impl Draft<'_> {
         self.topic(mirror, topic).cloned()
     }
 
-    /// Starts a claimed topic with the record of this turn. Withdraws the claim without such a
-    /// record, or if the record of the topic is not at `state_epoch` any more. True if the topic is
-    /// started.
+    /// Confirms or withdraws a claim, and returns true if mirroring of the topic has started.
+    ///
+    /// To confirm, the caller passes the command record of the new `turn`, which says which cluster
+    /// is active. The claim is withdrawn if `turn` is `None`, or if the topic's state record no
+    /// longer has the version `state_epoch`.
     #[doc(hidden)]
     pub fn settle_claim(
         &mut self,
@@ -72,8 +76,8 @@ impl Draft<'_> {
         false
     }
 
-    /// Withdraws a claim that has not become a turn. The mirror has not touched the topic under the
-    /// claim, so a record that only the claim created is removed.
+    /// Withdraws a claim that has not become a turn. The mirror does not touch a topic that it has
+    /// only claimed, so a state record that was created just for the claim is removed.
     pub(super) fn withdraw_claim(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         match self.topic(mirror, topic).and_then(|record| record.claim) {
             Some(Claim::First) => self.forget_topic(mirror, topic),
@@ -94,8 +98,9 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// On the first failback, copies the topic ids from the record of the other mirror, as later
-    /// turns have them already. The record then ends when these topics do.
+    /// Copies the topic ids from `theirs`, the reverse mirror's state record, if this mirror has
+    /// none. That is the case on the first failback; in later turns it has them already. With the
+    /// ids, this mirror's state record is removed when these topics are gone.
     #[doc(hidden)]
     pub fn continue_topics(&mut self, mirror: &Arc<str>, topic: &Arc<str>, theirs: &TopicValue) {
         self.update_topic(mirror, topic, |new| {
@@ -107,8 +112,8 @@ impl Draft<'_> {
         });
     }
 
-    /// Starts a topic that the mirror still has, within the same turn. False if the topic needs a
-    /// claim.
+    /// Starts a topic again without a new turn. That is possible while it is still mirrored, or its
+    /// stop is not complete. Otherwise returns false, and the caller must claim the topic.
     #[doc(hidden)]
     pub fn start_within_turn(
         &mut self,
@@ -143,8 +148,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Like [`Draft::remember_topic`], but rejects config overrides that arrive after the end of a
-    /// turn, because the other mirror may have the topic by now.
+    /// Like [`Draft::remember_topic`], but returns false and writes nothing if `seen` has config
+    /// overrides and this mirror's turn has ended. The reverse mirror may be mirroring the topic by
+    /// now.
     #[doc(hidden)]
     pub fn remember_within_turn(
         &mut self,

@@ -1,7 +1,7 @@
 //! A topic becomes *unmirrored* if it is deleted or recreated on the source, or no longer selected.
-//! Its copy is kept for the time being. This file writes and removes the *notes* in the state topic
-//! that say so, and that describe the kept copy. `topics::unmirrored` decides which topics these
-//! are.
+//! Its copy on the destination is kept for the time being. This file writes and removes the small
+//! state topic records (*notes*) that say so, and that describe the kept copy. `topics::unmirrored`
+//! decides which topics these are.
 
 use std::sync::Arc;
 
@@ -14,8 +14,9 @@ use crate::state_topic::unmirrored::{KeptCopy, Outlook, Unmirrored, UnmirroredCa
 #[derive(Clone, Debug)]
 pub struct UnmirroredChange {
     pub topic: Arc<str>,
-    /// The state epoch of the topic's record when the change was decided.
+    /// The version of the topic's state record when the change was decided.
     pub state_epoch: Option<i32>,
+    /// `None` removes the note.
     pub note: Option<Unmirrored>,
 }
 
@@ -26,12 +27,14 @@ impl Draft<'_> {
             .unmirrored()
     }
 
-    /// True for a topic that no command includes unless it names the topic.
+    /// True if the topic is unmirrored, or `truemirror finish` has ended its mirroring. Commands
+    /// leave out such a topic unless they name it explicitly.
     pub(super) fn is_unmirrored(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         self.unmirrored(mirror, topic).is_some() || self.is_finished(mirror, topic)
     }
 
-    /// Writes nothing if a command has changed the topic since the decision, or is about to.
+    /// Sets or removes the note that marks a topic as unmirrored. Writes nothing if a command has
+    /// changed the topic since the change was decided, or if a switch is about to.
     #[doc(hidden)]
     pub fn change_unmirrored(&mut self, mirror: &Arc<str>, change: UnmirroredChange) {
         let UnmirroredChange {
@@ -58,8 +61,9 @@ impl Draft<'_> {
             return;
         }
 
-        // The copy's contents are unchanged, but its expected fate and any approval applied only to
-        // the previous cause.
+        // The topic is now unmirrored for a new cause. The contents of its copy are unchanged. But
+        // the plan for the copy (`outlook`), and any approval to remove its records, applied only
+        // to the previous cause.
         let kept = self.kept_copy(mirror, &topic).cloned();
         if let Some(kept) = kept {
             let kept = KeptCopy {
@@ -78,8 +82,9 @@ impl Draft<'_> {
             .kept_copy()
     }
 
-    /// Records the facts about a copy. Returns false and writes nothing unless the topic still has
-    /// this `note`, so that true also permits the caller to act on the copy.
+    /// Stores the facts about a kept copy. Returns false and writes nothing unless the topic still
+    /// has this `note`. So true also tells the caller that its view is current, and that it may act
+    /// on the copy.
     #[doc(hidden)]
     pub fn note_kept_copy(
         &mut self,
@@ -96,7 +101,8 @@ impl Draft<'_> {
         is_current
     }
 
-    /// Removes the note of a topic that a failover makes active.
+    /// Called when a failover makes the copy of an unmirrored topic writable for clients. Removes
+    /// the note that marks the topic as unmirrored.
     pub(super) fn activate_unmirrored(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         match self.unmirrored(mirror, topic).map(|note| note.cause) {
             None | Some(UnmirroredCause::Finished) => return,

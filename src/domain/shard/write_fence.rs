@@ -1,7 +1,10 @@
 //! Tracks write fences, the ACLs that stop producers from writing to the standby, in the topics'
-//! records in the state topic. A switch creates a fence on its source, and the reverse mirror then
-//! adopts or replaces it. ACLs are recorded before they are created, so that the stop of a later
-//! switch or failover removes them all.
+//! records in the state topic.
+//!
+//! A switch fences its source with an ACL that denies Write to all users. That cluster is the
+//! destination of the reverse mirror, which then keeps the ACL as its own, or replaces it with ACLs
+//! for individual principals. ACLs are recorded before they are created, so that they are all
+//! removed when a later switch or failover *stops* the topic, which makes it writable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,34 +16,37 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::TopicValue;
 use crate::topics::write_fence::may_take_over;
 
-/// A change of the record of a topic.
+/// A change to the write fence fields in a topic's state record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FenceChange {
     /// The mirror is about to create the fence with this id at its source.
     Set(i64),
     /// The fence at the source is gone, or belongs to another mirror.
     Forget,
-    /// The fence with this id at the destination stays until the stop, like the ACL of
-    /// `read_only = "acl"`.
+    /// The mirror takes over the fence with this id at its destination. It stays until the topic is
+    /// stopped, like the ACL of `read_only = "acl"`.
     Adopt(i64),
-    /// ACLs for these principals replace the fence with this id at the destination. There are none
-    /// if the fence is gone.
+    /// ACLs for these principals replace the fence with this id at the destination. The list is
+    /// empty if the fence is already gone.
     Replace(i64, Vec<Arc<str>>),
     /// ACLs deny exactly these principals at the destination. The [`Standby`] proves that no client
     /// is meant to write there.
     Deny(Standby, Vec<Arc<str>>),
     /// Somebody has removed the ACLs of these principals at the destination.
     Removed(Vec<Arc<str>>),
-    /// The ACL for all users is removed at the destination.
+    /// The fence's ACL for all users has been removed at the destination, so only those for
+    /// individual principals remain.
     Replaced,
-    /// The ACLs that replaced the fence are removed.
+    /// The ACLs that replaced the fence have been removed.
     Lifted,
 }
 
 impl FenceChange {
-    /// Changes the record. False if a stop came first: nobody would remove the ACLs.
+    /// Applies the change to a topic's state record. Returns false if it would add ACLs to a topic
+    /// that is already stopped, because nothing would remove them.
     pub fn apply(self, topic: &mut TopicValue) -> bool {
-        // A stop removes the ACLs that the record has. It would miss an ACL that is recorded later.
+        // A stop removes the ACLs that the state record lists at that time. It would miss an ACL
+        // that is recorded later.
         match self {
             Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
             Self::Deny(..) | Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => {
@@ -78,7 +84,8 @@ impl FenceChange {
 }
 
 impl Draft<'_> {
-    /// The new records of all topics of a mirror that the log has, unless they have ended.
+    /// Returns the state records of a mirror's topics, with this draft's changes. Leaves out topics
+    /// that are not in the log yet, and those whose state records are being removed.
     #[doc(hidden)]
     pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         let names = self.shard.topics_of(mirror).map(|(name, _)| name);
@@ -88,8 +95,9 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Changes the records of topics, and returns the new records. Leaves out an unknown or ended
-    /// topic, and a topic whose stop came first.
+    /// Applies the changes, and returns the new state records of their topics. Leaves out a topic
+    /// that has no state record, whose state records are being removed, or that was stopped before
+    /// the change.
     #[doc(hidden)]
     pub fn change_fences(
         &mut self,
@@ -118,7 +126,7 @@ mod tests {
     use crate::topics::write_fence::is_taking_over;
 
     #[test]
-    fn a_topic_stays_stopping_until_the_acls_that_replaced_its_fence_are_removed() {
+    fn a_topic_shows_as_stopping_until_the_acls_that_deny_write_are_removed() {
         let mut topic = TopicValue::default();
         let replace = || FenceChange::Replace(7, vec!["User:a".into(), EVERYBODY.into()]);
         assert!(replace().apply(&mut topic) && is_taking_over(&topic));

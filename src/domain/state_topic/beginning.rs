@@ -12,6 +12,7 @@ use crate::types::TopicId;
 /// The end offsets of one topic when the mirror first started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OldEnds {
+    /// The id of the source topic.
     pub original: ShortId,
     pub ends: OffsetsByPartition,
 }

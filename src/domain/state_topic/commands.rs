@@ -1,7 +1,7 @@
-//! The state topic record in which each site of a pair of mirrors stores its last switch or
-//! failover command, and the last one it accepted from the other site. `failback::direction`
-//! compares both records to find the active cluster. A *turn* is one period of mirroring a topic in
-//! one direction.
+//! A *pair* is two mirrors in opposite directions. This file has the state topic record in which
+//! each site of a pair stores its last switch or failover command, and the last one it accepted
+//! from the other site. `failback::direction` compares both records to find the active cluster. A
+//! *turn* is one period of mirroring a topic in one direction.
 //!
 //! A failover must work without the other cluster. So each site writes only its own record, and no
 //! common counter orders the commands.
@@ -12,17 +12,17 @@ use super::state::DesiredState;
 use super::values::TopicValue;
 use crate::types::TopicId;
 
-/// The topics that a record is about.
+/// The topics that a command record is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Scope {
     /// The topics that no mirror has copied and no command has named. A command for all topics
-    /// writes this record.
+    /// writes a record with this scope.
     NewTopics,
     Topic(Arc<str>),
 }
 
-/// The record is in the state partition of its mirror, so one append changes it together with the
-/// record of the topic.
+/// The key of a command record. The record is in the state topic partition of its mirror, so one
+/// append changes it together with the topic's state record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommandsKey {
     pub mirror: Arc<str>,
@@ -42,8 +42,8 @@ impl Scope {
 /// accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Commands {
-    /// The turn that this record belongs to. Version 0.3.0 begins turns without this record, and so
-    /// outdates it.
+    /// The number of the turn that this record belongs to. Version 0.3.0 begins turns without
+    /// updating this record, so a record with an earlier turn than its topic is out of date.
     pub turn: i32,
     /// The id of the topic on this cluster; all zero for new topics, or if it is unknown.
     pub topic_id: TopicId,
@@ -51,21 +51,25 @@ pub struct Commands {
     pub own: Option<Promotion>,
     /// The [time](Promotion::time_ms) of the other site's accepted command.
     pub seen_ms: Option<i64>,
-    /// The config overrides were applied to the copy in this turn. So if they disappear, that can
-    /// be a [manual release](crate::failback::release).
+    /// truemirror has applied its config overrides to the destination topic in this turn. So if
+    /// they disappear, somebody may have [made the topic writable
+    /// manually](crate::failback::release).
     pub was_held: bool,
-    /// Somebody has made the copy writable without truemirror. No later command at this site
-    /// chooses a side.
+    /// Somebody has made the destination topic writable without truemirror, so clients may write to
+    /// both clusters. A later switch or failover at this site keeps the flag, and does not decide
+    /// which cluster is active.
     pub is_released: bool,
     /// See [`Self::generation`]. 0 in the records of version 0.5.0 and earlier.
     pub stored_generation: i64,
 }
 
 impl Commands {
-    /// Orders the choices of the active cluster. A command, or the `start` that ends a conflict,
-    /// gets a higher generation than any that its site knows. The generation is also at least the
-    /// command's time in milliseconds, which orders it after commands hidden by a network partition
-    /// or a lost state topic.
+    /// Returns a number that orders the choices of the active cluster.
+    ///
+    /// A command gets a higher generation than any that its site knows. So does the `start` with
+    /// which an operator chooses a cluster after conflicting commands at both sites. The generation
+    /// is also at least the command's time in milliseconds. That orders it after earlier commands
+    /// that its site does not know, because of a network partition or a lost state topic.
     pub fn generation(&self) -> i64 {
         let seen_ms = self.seen_ms.unwrap_or(0);
         let by_times = match self.own {
@@ -83,14 +87,14 @@ impl Commands {
         }
     }
 
-    /// True if the mirror with this `record` is still in the turn in which it applied the config
-    /// overrides.
+    /// True if the mirror is still in the turn in which it applied its config overrides. `record`
+    /// is its state record of the topic.
     pub fn holds(&self, record: &TopicValue) -> bool {
         self.was_held && self.turn == record.turn && record.desired != DesiredState::Stopped
     }
 }
 
-/// 0 if there is no record.
+/// The highest generation of these command records; 0 if there are none.
 pub(crate) fn highest_generation(records: impl IntoIterator<Item = Option<Commands>>) -> i64 {
     let generations = records.into_iter().flatten().map(|one| one.generation());
     generations.max().unwrap_or(0)
@@ -103,8 +107,9 @@ pub struct Promotion {
     /// the time also identifies it. The times of different sites are never compared.
     pub time_ms: i64,
     pub cause: PromotionCause,
-    /// From this turn on, each stop at the other site is known to be later than this command.
-    /// Version 0.3.0 records only turns.
+    /// If the other site stopped mirroring the topic in this turn or a later one, it did so after
+    /// this command. This orders the command against those of version 0.3.0, which stores only
+    /// turns.
     pub later_turn: Option<i32>,
 }
 
@@ -113,9 +118,10 @@ pub enum PromotionCause {
     Switch,
     /// `failover`, `stop` or `promote`.
     Failover,
-    /// A failover of a topic that a switch or a manual release had already made writable. It moved
-    /// no client, so it grants no [permit](super::permit::RepairPermit).
+    /// A failover of a topic that was already writable, after a switch or a manual change. It moved
+    /// no client, so unlike other failovers it gives no [approval](super::permit::RepairPermit) to
+    /// remove the records that only the other cluster has.
     NeedlessFailover,
-    /// truemirror has found a copy that was made writable manually.
+    /// Not a command: truemirror has found that the destination topic was made writable manually.
     Release,
 }

@@ -12,7 +12,8 @@ use crate::types::TopicId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compaction {
     pub ids: BySide<ShortId>,
-    /// The ends of the partitions when the compaction ended. Empty while the note is open.
+    /// The log end offsets of the partitions when the topic stopped being compacted. Empty while
+    /// the note is open.
     pub ends: OffsetsByPartition,
 }
 
@@ -34,20 +35,22 @@ impl Compaction {
         self.ends.is_empty()
     }
 
-    /// True if the note names one of these topics, in either role. One is enough: a log keeps its
-    /// holes when the other topic is created again.
+    /// True if the note names one of these topics, as source or as destination. One match is
+    /// enough, because a log keeps its missing offsets when the topic on the other cluster is
+    /// recreated.
     pub fn is_about(&self, ids: BySide<TopicId>) -> bool {
         let noted = [self.ids.source, self.ids.destination];
         let is_noted = |id: TopicId| !id.is_zero() && noted.contains(&id.into());
         is_noted(ids.source) || is_noted(ids.destination)
     }
 
-    /// The end of the compacted offsets of a partition. `None` while the note is open.
+    /// The offset below which compaction may have removed records of a partition. `None` while the
+    /// note is open.
     pub(crate) fn end(&self, partition: i32) -> Option<i64> {
         if self.is_open() {
             return None;
         }
-        // A partition that was added after the change has no end in the note.
+        // A partition that was added after compaction was turned off has no end offset in the note.
         Some(self.ends.get(&partition).copied().unwrap_or(0))
     }
 }

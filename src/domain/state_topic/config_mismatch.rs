@@ -8,6 +8,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigMismatch {
     pub key: Arc<str>,
+    /// The source's value, which the config should have.
     pub intended: Arc<str>,
     /// The effective value right after the switch or failover.
     pub effective: Arc<str>,

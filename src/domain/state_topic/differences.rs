@@ -14,32 +14,42 @@ pub enum DifferenceKind {
     Unreplicated,
     /// An open transaction holds back the source's last stable offset.
     OpenTransaction,
+    /// The destination's log starts later than the source's, so it is missing older records.
     LogStartsLate,
+    /// The destination's log ends before the source's.
     LogBehind,
+    /// The destination's log ends after the source's.
     LogAhead,
     ReplicasOutOfSync,
     /// A group's offsets cannot be synced, because it has members on the destination.
     GroupOnStandby,
     /// A group has members on both clusters for the same topic.
     GroupOnBoth,
+    /// A group has a committed offset on the source, but none on the destination.
     OffsetMissing,
+    /// A group's committed offset is higher on the destination than it should be.
     OffsetAhead,
+    /// A group's committed offset is lower on the destination than it should be.
     OffsetBehind,
     Config,
     Acl,
+    /// A sync job, such as that for configs or ACLs, has failed.
     JobFailed,
     /// The source does not let truemirror describe all selected groups.
     GroupsHidden,
-    /// The destination would not accept the config changes that end a switch.
+    /// The destination would reject the config changes that a switch makes at its end, to make the
+    /// topic writable.
     FinalConfigs,
-    /// A synced group also reads a topic that is not mirrored. The subject's name is that topic.
+    /// A group whose offsets are synced also reads a topic that is not mirrored. `Subject::name` is
+    /// that topic.
     UnmirroredInput,
-    /// truemirror cannot prepare a topic, and keeps retrying. The subject's name is that topic, and
-    /// the detail is the reason in its stored form.
+    /// truemirror cannot prepare a topic for mirroring, and keeps retrying. `Subject::name` is that
+    /// topic, and `NotedDifference::detail` is the reason, as the text in which reasons are stored.
     TopicFailed,
     /// The destination does not accept the source's `max.message.bytes`.
     BatchLimit,
-    /// The standby's producer IDs are not proved to be above those of the active cluster.
+    /// There is no proof that the standby hands out higher producer IDs than the active cluster has
+    /// used.
     ProducerIds,
 }
 
@@ -81,7 +91,8 @@ impl DifferenceKind {
     }
 }
 
-/// The thing that differs. All partitions of a topic share a subject.
+/// The thing that differs. The same kind of difference in several partitions of a topic has one
+/// subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     pub kind: DifferenceKind,
@@ -94,7 +105,7 @@ pub struct Subject {
 pub struct NotedDifference {
     /// The difference has lasted longer than the sync jobs need to resolve it.
     pub is_lasting: bool,
-    /// The time of `detail`, in milliseconds since 1970.
+    /// When `detail` was observed, in milliseconds since 1970.
     pub noted_ms: i64,
     /// The values on both clusters, in words.
     pub detail: String,
@@ -102,5 +113,6 @@ pub struct NotedDifference {
 
 pub type NotedDifferences = BTreeMap<Subject, NotedDifference>;
 
-/// The maximum number of subjects of one kind, so that all differences fit into one record.
+/// The maximum number of subjects of one kind, so that all differences fit into one record of the
+/// state topic.
 pub const NOTED_OF_KIND: usize = 50;

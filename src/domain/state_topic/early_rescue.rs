@@ -1,9 +1,10 @@
-//! The state of an *early rescue*. While the repair of a diverged standby waits for approval,
-//! truemirror already copies the records that exist only there to a rescue topic. The state topic
-//! stores its progress and size.
+//! The state of an *early rescue*. A repair removes the records that exist only on a diverged
+//! standby. While it waits for approval, truemirror already saves those records to a separate
+//! *rescue topic*. The state topic stores the progress and size of that copy.
 //!
-//! The mirroring direction may turn out to be wrong, in which case the rescued records stay in
-//! their topic. `truemirror replay` needs their [`Fate`] to avoid sending them a second time.
+//! The standby may turn out to be the cluster that clients use, in which case no repair runs and
+//! the saved records stay in their topic. `truemirror replay`, which sends a rescue topic to the
+//! active cluster, needs their [`Fate`] to avoid sending them a second time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,12 +15,13 @@ use crate::types::TopicId;
 
 const GIB: u64 = 1 << 30;
 
-/// If the direction is wrong, the rescue copies live traffic. These limits protect the brokers'
-/// disks.
+/// The size limits for the early rescues of one topic and of one mirror. If clients are in fact
+/// writing to the standby, a rescue keeps copying their live traffic. The limits protect the
+/// brokers' disks.
 pub const TOPIC_LIMIT_GIB: u64 = 1;
 pub const MIRROR_LIMIT_GIB: u64 = 10;
 
-/// By the name of the rescue topic.
+/// The early rescues of a mirror, by the name of the rescue topic.
 pub type EarlyRescues = BTreeMap<Arc<str>, EarlyRescue>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +31,7 @@ pub struct EarlyRescue {
     pub topic_id: TopicId,
     /// The partition count of the rescue topic.
     pub partitions: i32,
-    /// By partition: the offsets that the rescue has dealt with.
+    /// For each partition, the range of offsets whose records have been saved.
     pub saved: BTreeMap<i32, Range<i64>>,
     /// An upper bound of the size of the rescue topic, without its replicas.
     pub bytes: u64,
@@ -41,10 +43,12 @@ pub struct EarlyRescue {
 /// Whether the rescued records are still in their own topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
+    /// They are still there, and a repair may or may not remove them.
     Undecided,
     /// A repair or retention has removed them.
     Removed,
-    /// The cluster became active with these log start offsets, so the records from there on stayed.
+    /// This cluster became active when the topic had these log start offsets. So the records from
+    /// there on stayed in the topic.
     Kept(OffsetsByPartition),
 }
 
@@ -61,7 +65,8 @@ impl EarlyRescue {
         }
     }
 
-    /// True while the records may still stay in the topic that has this id now.
+    /// True if the rescue is about the topic with this id, and it is still open whether its records
+    /// will be removed from that topic.
     pub fn is_undecided_in(&self, topic_id: TopicId) -> bool {
         self.fate == Fate::Undecided && self.topic_id == topic_id
     }
@@ -71,7 +76,7 @@ impl EarlyRescue {
         self.is_undecided_in(topic_id) && self.partitions >= partitions
     }
 
-    /// By partition: the offset from which the records have stayed in their topic.
+    /// Returns, for each partition, the offset from which the records have stayed in their topic.
     pub fn kept_from(&self) -> OffsetsByPartition {
         match &self.fate {
             Fate::Kept(log_starts) => log_starts.clone(),
@@ -92,8 +97,8 @@ impl EarlyRescue {
         })
     }
 
-    /// The part of the `expired` offsets of a partition that this rescue does not have. If that
-    /// part has two pieces, the range includes both.
+    /// Returns the part of the `expired` offsets of a partition that this rescue has not saved. If
+    /// that part has two pieces, the range includes both.
     pub fn unsaved(&self, partition: i32, expired: Range<i64>) -> Range<i64> {
         match self.saved.get(&partition) {
             Some(saved) if saved.start <= expired.start => {
@@ -135,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rescues_awaiting_their_repair_count_towards_the_size_limits() {
+    fn only_saved_records_still_awaiting_truncation_count_towards_the_rescue_topic_size_limits() {
         let mut rescues = EarlyRescues::from([
             ("1".into(), rescue("orders", GIB - 5, Fate::Undecided)),
             ("2".into(), rescue("clicks", GIB, Fate::Removed)),
@@ -148,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rescue_is_redundant_only_if_all_its_records_stayed_in_their_topic() {
+    fn a_rescue_topic_is_redundant_only_if_all_its_records_stayed_in_their_original_topic() {
         let is_redundant = |fate| rescue("orders", 1, fate).is_redundant();
 
         assert!(is_redundant(Fate::Kept([(0, 20)].into())));
@@ -158,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_offsets_do_not_count_as_lost_if_they_were_rescued() {
+    fn expired_offsets_do_not_count_as_lost_if_their_records_were_saved_to_a_rescue_topic() {
         let rescue = rescue("orders", 1, Fate::Undecided);
 
         assert!(rescue.unsaved(0, 20..25).is_empty());

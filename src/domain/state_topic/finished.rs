@@ -1,6 +1,6 @@
-//! The topics whose mirroring `truemirror finish` has ended after a migration, each with the
-//! cluster that stays active. This is stored in the state topic as *notes*, one per topic and one
-//! for a whole mirror.
+//! The *finished* topics: those whose mirroring `truemirror finish` has ended after a migration,
+//! each with the cluster that stays active. This is stored in the state topic as small records
+//! (*notes*), one per topic and one for a whole mirror.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ impl Finished {
     pub const REFUSAL_OF_MIRROR: &str = "truemirror finish has ended this mirror; only a mirror with \
                                          a different name can mirror the topic again";
 
-    /// Each of these notes says that the topic is finished.
+    /// Returns the keys of the two notes that can mark a topic as finished: its own, and that of
+    /// the whole mirror. Either one is enough.
     pub fn keys(mirror: &Arc<str>, topic: &Arc<str>) -> [NoteKey; 2] {
         [
             NoteKind::Finished.of(mirror, topic),
@@ -47,14 +48,15 @@ impl Finished {
                 .all(|topic| self.topics.contains_key(topic))
     }
 
-    /// The topics that stay active on this cluster.
+    /// The topics that stay active on the cluster `side`.
     pub fn active_on(&self, side: Side) -> impl Iterator<Item = &Arc<str>> {
         self.topics
             .iter()
             .filter_map(move |(topic, active)| (*active == side).then_some(topic))
     }
 
-    /// The same for the mirror in the opposite direction.
+    /// Returns the same topics as the mirror in the opposite direction sees them, with source and
+    /// destination swapped.
     #[must_use]
     pub fn reversed(mut self) -> Self {
         for active in self.topics.values_mut() {

@@ -1,25 +1,25 @@
 //! The state topic records that say which consumer offsets and group configs on the destination
-//! belong to truemirror. Offset sync may move a group backwards only from an offset that is
-//! recorded here. Offsets that were committed before the current copy of a topic began are
-//! *inherited*, and count as truemirror's too.
+//! were written by truemirror. Offset sync may move a group backwards only from an offset that is
+//! stored here, so it never undoes the progress of a real consumer. Offsets that were committed
+//! before mirroring into a topic last began are *inherited*, and may be replaced too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// In place of an offset in [`OwnCommits::offsets`]: every offset of the partition.
+/// A wildcard in [`OwnCommits::offsets`] that matches every offset of the partition.
 pub(crate) const ANY_OFFSET: i64 = -1;
 
 /// An offset for each of some partitions of a topic, such as the ends of their logs.
 pub type OffsetsByPartition = BTreeMap<i32, i64>;
 
-/// The records of one mirror.
+/// The state records about consumer groups of one mirror.
 pub type GroupRecords = BTreeMap<GroupKey, GroupValue>;
 
-/// The key of a record, without its mirror.
+/// The key of a state record, without its mirror. The type numbers are those in the encoded key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum GroupKey {
-    /// Type 10: a destination topic with consumer offsets from before the current copy. The record
-    /// exists until each group with such offsets has a record of type 9.
+    /// Type 10: a destination topic with inherited consumer offsets. The state record exists until
+    /// each group with such offsets has its own record of type 9.
     Inherited {
         /// The topic.
         topic: Arc<str>,
@@ -38,14 +38,14 @@ pub enum GroupKey {
     },
 }
 
-/// The value of a record.
+/// The value of a state record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupValue {
-    /// Of [`GroupKey::Inherited`]: the ends of the logs at the start of the copy, by partition.
+    /// Of [`GroupKey::Inherited`]: the log end offset of each partition when mirroring began.
     Inherited(OffsetsByPartition),
     /// Of [`GroupKey::Commits`].
     Commits(OwnCommits),
-    /// Of [`GroupKey::Configs`]: the keys that truemirror has copied, or is about to copy.
+    /// Of [`GroupKey::Configs`]: the config keys that truemirror has copied, or is about to copy.
     Configs(BTreeSet<Arc<str>>),
 }
 
@@ -62,7 +62,8 @@ pub struct OwnCommits {
 }
 
 impl OwnCommits {
-    /// The record of a group that has committed `offsets` before a copy began at `ends`.
+    /// The state of a group that had committed `offsets` before mirroring began at the log end
+    /// offsets `ends`. An offset past the log end must be rewound to it.
     #[doc(hidden)]
     pub fn inherited(
         offsets: impl IntoIterator<Item = (i32, i64)>,
@@ -136,7 +137,7 @@ pub fn all_recorded_offsets(
     })
 }
 
-/// The keys of the copied configs, by group.
+/// The keys of the copied group configs, by group.
 pub fn copied_configs(records: &GroupRecords) -> BTreeMap<Arc<str>, BTreeSet<Arc<str>>> {
     let copied = records.iter().filter_map(|record| match record {
         (GroupKey::Configs { group }, GroupValue::Configs(keys)) => {
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_inherited_consumer_offset_past_the_log_end_is_rewound() {
+    fn a_consumer_offset_from_before_mirroring_is_rewound_only_if_it_is_past_the_log_end() {
         let ends = OffsetsByPartition::from([(0, 100), (1, 100), (2, 100)]);
         let own = OwnCommits::inherited([(0, 150), (1, 100), (2, 7), (3, 900)], &ends);
         assert_eq!(own.limits, OffsetsByPartition::from([(0, 100)]));

@@ -17,11 +17,13 @@ pub enum Start {
     Time(i64),
 }
 
-/// Where a copy begins, and the two topics to which that applies.
+/// The first mirrored offset of each partition, and the ids of the two topics to which they apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateStart {
     pub first_offsets: OffsetsByPartition,
+    /// The id of the source topic.
     pub original: ShortId,
+    /// The id of the destination topic.
     pub copy: ShortId,
 }
 
@@ -34,8 +36,9 @@ impl LateStart {
         }
     }
 
-    /// True if the start is about these two topics, and not about earlier topics of the same name.
-    /// Either can be the original: after a failback, the destination is.
+    /// True if the first offsets belong to these two topics, and not to earlier topics of the same
+    /// name. The ids may be in either order, because after a failback the original topic is the
+    /// destination.
     pub fn is_about(&self, ids: BySide<TopicId>) -> bool {
         self.has_ids(ids.source, ids.destination) || self.has_ids(ids.destination, ids.source)
     }

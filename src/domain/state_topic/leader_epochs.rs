@@ -1,6 +1,7 @@
-//! The state that `stop --raise-epochs` keeps in a topic's record in the state topic. That option
-//! raises the destination's leader epochs above the source's through leader elections, so that
-//! running consumers can move over. `domain::failover::epochs` plans the elections.
+//! The state that `stop --raise-epochs` keeps in a topic's record in the state topic. A *stop* ends
+//! the mirroring of a topic and makes it writable. That option first raises the destination's
+//! leader epochs above the source's through leader elections, so that running consumers can move
+//! over. `domain::failover::epochs` plans the elections.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ pub struct LeaderEpochs {
     pub source: Arc<[LeaderEpoch]>,
     /// The progress of the stop.
     pub raise: Raise,
-    /// The partitions whose replica order and leader truemirror must restore.
+    /// The partitions whose replica order and leader truemirror has changed for the elections, and
+    /// must restore.
     pub origins: Arc<[Origin]>,
 }
 
@@ -26,13 +28,13 @@ pub enum Raise {
     Off,
     /// The stop has begun. The last records may not be copied yet.
     Wanted,
-    /// All partitions have their last records. The epochs rise now.
+    /// The last records of all partitions have been mirrored, so the elections can run now.
     Due,
     /// The epochs have risen as far as they could.
     Done,
 }
 
-/// A partition of the destination before its elections.
+/// The leader and replicas that a destination partition had before the elections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// The partition's index.
@@ -44,7 +46,8 @@ pub struct Origin {
 }
 
 impl LeaderEpochs {
-    /// True while the topic must not be made writable for clients.
+    /// True while the epochs still have to be raised. Until then the topic must not be made
+    /// writable for clients.
     #[doc(hidden)]
     pub fn are_awaited(&self) -> bool {
         matches!(self.raise, Raise::Wanted | Raise::Due)

@@ -1,5 +1,8 @@
 //! Defines how long each kind of *note* stays in the state topic. A note is a small record with one
 //! fact about a mirror or a topic. The code that writes a note may also remove it earlier.
+//!
+//! A topic is *stopped* when a switch or failover ends its mirroring and makes it writable, and
+//! *started* when its mirroring begins again.
 
 use super::notes::NoteKind;
 use super::state::DesiredState;
@@ -7,18 +10,22 @@ use super::state::DesiredState;
 /// The event at which a note is removed at the latest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoteLifetime {
-    /// Until the topic is stopped. Clients may write to it afterwards, so an approval to repair, or
-    /// an operator's choice of a side, must not carry over to the next time it is mirrored.
+    /// Until the topic is stopped. Clients may write to it afterwards. So an approval to remove its
+    /// records, or an operator's choice of the cluster that has the valid data, must not carry over
+    /// to the next time it is mirrored.
     UntilStop,
-    /// Until mirroring of the topic starts again. The note describes the previous copy or its stop.
+    /// Until the topic is started again. The note describes the previous period of mirroring, or
+    /// the stop that ended it.
     UntilStart,
     /// Until the topic is stopped or started, whichever comes first.
     UntilStartOrStop,
     /// Until the state records of its topic or mirror are removed.
     UntilTopicEnds,
-    /// Stays when the other records of a finished topic are removed, until the mirror is deleted.
+    /// Until the mirror is deleted. The note stays when `truemirror finish` removes the other state
+    /// records of its topic.
     BeyondFinish,
-    /// Also stays when the mirror is deleted, because a failback or a replay needs it.
+    /// The note even stays when the mirror is deleted, because a later failback or
+    /// `truemirror replay` needs it.
     BeyondMirror,
 }
 
@@ -57,8 +64,9 @@ impl NoteKind {
             | Self::FailoverTime
             | Self::ConfigMismatches
             | Self::Revived => NoteLifetime::UntilStart,
-            // A start by an older version leaves `Switched`, so the next stop removes it too. A
-            // switch sets it after its stop.
+            // `Switched` describes the last stop, so a start should remove it. But an older version
+            // leaves the note in place, so the next stop removes it too. A switch writes the note
+            // only after it has stopped the topic, so its own note survives.
             Self::FenceRemoved
             | Self::Switched
             | Self::UnreadEndsAccepted

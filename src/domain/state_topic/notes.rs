@@ -2,8 +2,9 @@
 //! an approval or a warning. Older versions ignore notes, so new facts can be added without
 //! changing the released record types. This file lists all kinds.
 //!
-//! A *stop* makes a topic writable in a switch or failover. A *repair* removes the records that
-//! exist only on the standby, after saving them in a *rescue topic*.
+//! A *stop* ends the mirroring of a topic and makes it writable, in a switch or failover. A
+//! *repair* removes the records that exist only on the standby, by truncating or recreating the
+//! topic. It first saves them to a separate *rescue topic*.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -28,75 +29,84 @@ use crate::access::quotas::QuotaValue;
 use crate::side::Side;
 use crate::types::TopicId;
 
-/// A fact about a topic of a mirror. A topic has at most one note of each kind.
+/// A fact about a topic of a mirror. A topic has at most one note of each kind. The *copy* is the
+/// topic on the destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// The topics of the record are gone. The coordinators remove all records of this name, and
-    /// this note last.
+    /// The topic is gone from the clusters, or will not be mirrored again. All its state records
+    /// are being removed, and this note last.
     Ended,
-    /// The source's end offsets when the copy began. The note is removed when the copy has reached
+    /// The source's end offsets when mirroring began. The note is removed when the copy has reached
     /// them.
     FirstEnds(OffsetsByPartition),
-    /// The ends of the destination after the last truncation. A recreation stores none.
+    /// The topic has been repaired. Has the destination's log end offsets after the last
+    /// truncation, or none if the topic was recreated.
     Repaired(OffsetsByPartition),
-    /// A recreation or a truncation may remove records that only the destination has.
+    /// A repair is approved: it may remove records that only the destination has.
     RepairAllowed(RepairPermit),
-    /// Somebody has removed the write fence.
+    /// Somebody has removed the ACLs that stop producers from writing to the standby.
     FenceRemoved,
-    /// An operator knows of this rescue topic, or of this incomplete copy.
+    /// An operator has acknowledged a warning: that this rescue topic exists, or that this topic
+    /// was stopped before its initial copy was complete.
     Acknowledged,
-    /// The copy begins after the source's log start offset.
+    /// The copy begins after the source's log start offset, because `mirror.topics.start` has
+    /// skipped the older records.
     LateStart(LateStart),
-    /// The ends of the source when the mirror began with its `mirror.topics.start`.
+    /// The source's end offsets when the mirror first started with its value of
+    /// `mirror.topics.start`. Only records below them may be skipped.
     OldEnds(OldEnds),
     /// The mirror has recorded all of its [`Note::OldEnds`] for this value of
     /// `mirror.topics.start`. The key has no topic.
     Began(Start),
-    /// An operator has started a topic that both clusters have, and so has chosen the source as the
-    /// original.
+    /// An operator has started mirroring a topic that exists on both clusters, and so has chosen
+    /// the source's topic as the original.
     Chosen,
-    /// The source has this [quota](crate::claims::QuotaNotes). The key has the name of the quota in
-    /// place of a topic.
+    /// The source has this [client quota](crate::claims::QuotaNotes). The key has the name of the
+    /// quota in place of a topic.
     Quota(QuotaValue),
     /// The topic is or was compacted.
     Compacted(Compaction),
-    /// The last stop of the topic, until a start or until an operator acknowledges its missing
-    /// records.
+    /// Describes the last stop of the topic. Stays until mirroring starts again, or until an
+    /// operator acknowledges the records that were not mirrored.
     Stop(StopNote),
-    /// The topics that a mirror of a pair selects. The key has no topic.
+    /// The topics that this mirror selects, for the site of the reverse mirror to read. The key has
+    /// no topic.
     Selection(SelectionNote),
-    /// Consumer offsets were synced before the copy of this topic had reached their
-    /// [marks](crate::groups::marks), the source's end offsets at the time they were read.
+    /// Consumer offsets were synced too early: the copy had not yet reached the [end
+    /// offsets](crate::groups::marks) that the source had when the consumer offsets were read.
     CommitsAhead,
-    /// The mirror has seen the topic since the failover away from this cluster. That failover
-    /// grants no further repair permit.
+    /// This cluster has returned after a failover away from it, and the mirror has seen the topic's
+    /// end offsets. The failover approves a repair up to those offsets only, and none later.
     Returned,
-    /// The log starts of the topic when this cluster became its active cluster.
+    /// The log start offsets of the topic when this cluster became its active cluster.
     ActiveFrom(LogOffsets),
-    /// By partition: offsets that this cluster removed before they were copied or rescued. The note
-    /// stays until an operator acknowledges it.
+    /// For each partition, the offsets that this cluster removed before they were mirrored or saved
+    /// to a rescue topic. The note stays until an operator acknowledges it.
     Expired(BTreeMap<i32, Range<i64>>),
     /// The most bytes by which a partition of the copy was larger than its original, when both were
     /// last measured. Only a topic with a `retention.bytes` has this note.
     ExcessBytes(i64),
-    /// The last stop raised `retention.bytes` to leave room for that excess.
+    /// The last stop raised `retention.bytes` to leave room for the `ExcessBytes`.
     LimitRaised(RaisedLimit),
-    /// The replication factor of the topic that a recreation deletes.
+    /// The replication factor of a topic that a repair is about to delete and recreate.
     Replicas(i16),
-    /// The id of the state topic on the other cluster of a pair. The key has no topic.
+    /// The id of the state topic on the other cluster, where the reverse mirror keeps its state.
+    /// The key has no topic.
     OtherStateTopic(ShortId),
     /// The persistent differences between both clusters. The key has no topic.
     Differences(NotedDifferences),
-    /// A planned switch has stopped the topic, so both logs were equal then. The records of its
-    /// groups stay, with the exact offsets that the switch has copied.
+    /// A planned switch has stopped the topic, so both logs were equal then. The state records
+    /// about its consumer groups stay, with the exact offsets that the switch has synced.
     Switched,
-    /// `truemirror finish` has ended the mirroring of the topic. This cluster stays active.
+    /// `truemirror finish` has ended the mirroring of the topic. The value is the cluster that
+    /// stays active.
     Finished(Side),
     /// The same for all topics, including future ones. The key has no topic.
     MirrorFinished,
-    /// By partition: where the copy ended in the failover that stranded the records of a rescue
-    /// topic. The partition's history has these offsets only until it is next mirrored in that
-    /// direction. The key has the name of the rescue topic.
+    /// For each partition, the offset at which mirroring had ended in a failover. The records after
+    /// it stayed on the old cluster, and are now in a rescue topic, whose name is in the key. The
+    /// partition's `History` record has this offset too, but only until the partition is next
+    /// mirrored in that direction.
     FailoverOffsets(OffsetsByPartition),
     /// The retention of the source topic. A failover needs it when the source is gone.
     SourceRetention(Retention),
@@ -105,36 +115,37 @@ pub enum Note {
     ConfigMismatches(Vec<ConfigMismatch>),
     /// When the last failover ended, by a broker's clock, in milliseconds since 1970.
     FailoverTime(i64),
-    /// A rescue that began before its repair was approved. The key has the name of the rescue
-    /// topic.
+    /// Records are being saved to a rescue topic while their repair still waits for approval. The
+    /// key has the name of the rescue topic.
     EarlyRescue(EarlyRescue),
-    /// An operator has accepted that `finish` cannot read the topic's end offsets on the old
-    /// cluster.
+    /// An operator has accepted that `truemirror finish` cannot read the topic's end offsets on the
+    /// old cluster.
     UnreadEndsAccepted,
     /// The mirror no longer copies the topic.
     Unmirrored(Unmirrored),
     /// The facts about the copy of a topic that the source has deleted.
     KeptCopy(KeptCopy),
-    /// The records of a deleted and recreated topic were saved. The key has the name of the rescue
-    /// topic.
+    /// The source's topic was deleted and recreated, and the records of the old topic were saved to
+    /// a rescue topic. The key has the name of the rescue topic.
     OldRecords(OldRecords),
-    /// A failover has made the copy of a deleted topic active, so the old cluster is known to lack
-    /// the topic.
+    /// The source had deleted the topic, and a failover has made the remaining copy active. So it
+    /// is expected that the old cluster does not have the topic.
     Revived,
-    /// Mirroring of a finished topic has resumed. The note is removed when the other site has
-    /// withdrawn its finish.
+    /// Mirroring of the topic has resumed after `truemirror finish`. The note is removed when the
+    /// other site has removed its `Finished` note too.
     Resumed,
-    /// The write fence of a finished topic.
+    /// The ACLs that deny Write, which `truemirror finish` has left on the standby's topic.
     LeftFence(LeftFence),
-    /// The source has lost all recorded topics at once, including these. Topics that appear there
-    /// afterwards do not prove that the others were deleted on purpose. The key has no topic.
+    /// All mirrored topics have disappeared from the source at once, including those with these
+    /// ids. So the cluster may have been wiped, and topics that appear there afterwards do not
+    /// prove that the others were deleted on purpose. The key has no topic.
     SourceWiped(Vec<TopicId>),
     /// The principals to which the mirror denies Read on the standby, or is about to.
     ReadFence(Vec<Arc<str>>),
     /// Why the last stop could not raise the leader epochs of all partitions.
     EpochsNotRaised(Arc<str>),
-    /// An operator has started topics of a one-way mirror while applications were using the
-    /// destination. They may have created other topics there. The key has no topic.
+    /// An operator has started topics of a mirror without a reverse mirror while applications were
+    /// using the destination. Those may have created other topics there. The key has no topic.
     TakenBack,
 }
 
@@ -457,7 +468,7 @@ impl NoteKind {
     }
 }
 
-/// A note is in the state partition of its mirror.
+/// The key of a note. A note is stored in the state topic partition of its mirror.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NoteKey {
     pub kind: NoteKind,
@@ -485,8 +496,8 @@ pub fn notes_about<'n>(
 ) -> BTreeMap<Arc<str>, &'n Note> {
     let mut by_mirror = BTreeMap::new();
 
-    // Every partition asks this, so the search jumps from mirror to mirror and does not visit the
-    // notes of other topics.
+    // This function is called for every partition. So the search jumps from mirror to mirror, and
+    // does not visit the notes of other topics.
     let mut from = kind.of(&Arc::default(), &Arc::default());
     while let Some((first, _)) = notes.range(&from..).next()
         && first.kind == kind
@@ -494,7 +505,8 @@ pub fn notes_about<'n>(
         if let Some(note) = notes.get(&kind.of(&first.mirror, topic)) {
             by_mirror.insert(Arc::clone(&first.mirror), note);
         }
-        // No name sorts between a name and the same name followed by a NUL.
+        // Jump to the next mirror. No name sorts between a name and the same name followed by a
+        // NUL.
         from.mirror = format!("{}\0", first.mirror).into();
     }
     by_mirror

@@ -11,20 +11,20 @@ const CLOCK_TOLERANCE_MS: i64 = 15_000;
 
 /// Allows repairs to remove the records that one topic had on one cluster at one moment.
 ///
-/// The permit survives retries and restarts. It ends when both logs are equal, or when the topic is
-/// stopped. A record at or after its log ends is not covered, and blocks the repair of the whole
-/// topic.
+/// The permit survives retries and restarts. It ends when both logs are equal, or when a switch or
+/// failover makes the topic writable. A record at or after `log_ends` is not covered, and blocks
+/// the repair of the whole topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RepairPermit {
     pub grantor: Grantor,
-    /// Empty if the repair needs no approval, and if version 0.4.0 or earlier has written the
-    /// permit.
+    /// The end offsets up to which records may be removed. Empty if the repair removes nothing that
+    /// needs approval, and in permits written by version 0.4.0 or earlier.
     pub log_ends: LogOffsets,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Grantor {
-    /// `recover`, `start` or `resume`.
+    /// An operator ran `recover`, `start` or `resume`.
     #[default]
     Operator,
     /// The failover that moved the applications away from this cluster.
@@ -40,8 +40,9 @@ pub struct Approval {
 }
 
 impl RepairPermit {
-    /// The approved records of the topic with this id. Timestamps only narrow an approval,
-    /// because producers choose them.
+    /// Returns the records that this permit approves in the topic with this id. A failover's permit
+    /// also excludes records with a timestamp after the failover. An early timestamp never extends
+    /// an approval, because producers choose their timestamps.
     pub fn approval(&self, topic_id: TopicId, failover_time_ms: Option<i64>) -> Approval {
         let granted_at = failover_time_ms.filter(|_| self.grantor == Grantor::Failover);
         Approval {
@@ -65,7 +66,8 @@ impl Approval {
                 .is_none_or(|latest| timestamp <= latest)
     }
 
-    /// The offset below which all records are covered, so they need not be read.
+    /// Returns the offset below which all records are covered, whatever their timestamps. These
+    /// need not be read to check them.
     pub fn covers_all_below(&self, partition: i32) -> i64 {
         match (self.log_ends.get(&partition), self.latest_timestamp) {
             (Some(end), None) => *end,
@@ -79,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn record_timestamps_can_narrow_a_failovers_repair_permit_but_never_widen_it() {
+    fn timestamps_can_narrow_but_never_widen_the_records_that_a_failover_allows_to_truncate() {
         const FAILOVER_MS: i64 = 1_000_000;
         let topic_id = TopicId([1; 16]);
 

@@ -12,7 +12,7 @@ pub const RETENTION_MS: &str = "retention.ms";
 /// The limits that apply while `cleanup.policy` includes `delete`.
 pub const RETENTION_LIMITS: [&str; 2] = ["retention.bytes", RETENTION_MS];
 
-/// How long records are safe from the log cleaner.
+/// The configs that say how long records are safe from the log cleaner.
 const COMPACTION_DELAYS: [&str; 2] = ["delete.retention.ms", "min.compaction.lag.ms"];
 
 /// The effective values of [`Retention::keys`].
@@ -74,7 +74,7 @@ impl Retention {
         Some(policies.any(|item| item.trim() == policy))
     }
 
-    /// A negative value means "unlimited", and is the highest number here.
+    /// Parses a config as a number. A negative value means "unlimited", and becomes `u64::MAX`.
     fn number(&self, key: &str) -> Option<u64> {
         let value: i64 = self.0.get(key)?.parse().ok()?;
         Some(value.try_into().unwrap_or(u64::MAX))

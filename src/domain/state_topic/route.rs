@@ -20,13 +20,13 @@ fn route(text: &str, partitions: i32) -> i32 {
         .unwrap_or(0)
 }
 
-/// The state partition of a mirror and its topics.
+/// The state topic partition that holds the state of a mirror and of its topics.
 pub fn of_mirror(mirror: &str, partitions: i32) -> i32 {
     route(mirror, partitions)
 }
 
-/// The state partition of a mirrored partition. Uses the topic name, because the id changes when
-/// the topic is recreated.
+/// The state topic partition that holds the state of a mirrored partition. Uses the topic name,
+/// because the id changes when the topic is recreated.
 pub fn of_partition(mirror: &str, partition: &TopicPartition, partitions: i32) -> i32 {
     let text = format!("{mirror}:{}:{}", partition.topic, partition.partition);
     route(&text, partitions)
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_hash_goes_to_partition_0() {
+    fn a_name_whose_hash_is_the_smallest_int_maps_to_state_topic_partition_0() {
         assert_eq!(of_mirror("polygenelubricants", 50), 0);
         assert_eq!(of_mirror("anything", 0), 0);
     }

@@ -1,13 +1,13 @@
 //! Any record of the state topic: the state of a mirror, topic or partition, a *note* with an
-//! additional fact about a topic, or the switch and failover *commands* of a pair. A *shard* is the
-//! in-memory content of one state topic partition.
+//! additional fact about a topic, or the last switch and failover *commands* of a site. A *shard*
+//! is the in-memory content of one state topic partition.
 
 use super::commands::{Commands, CommandsKey};
 use super::notes::{Note, NoteKey};
 use super::values::StateRecord;
 
-/// A record that a [`Shard`](crate::shard::Shard) applies. A new type of record is a variant of
-/// this enum, because [`StateRecord`] is released and cannot grow.
+/// A record that a [`Shard`](crate::shard::Shard) applies. A new type of record must be a variant
+/// of this enum, because [`StateRecord`] is part of the published API and cannot be extended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardRecord {
     State(StateRecord),

@@ -8,7 +8,7 @@ use crate::types::TopicId;
 pub struct ShortId(pub [u8; 8]);
 
 impl ShortId {
-    /// See [`TopicId::may_be`].
+    /// False only if both ids are known and differ. See [`TopicId::may_be`].
     pub fn may_be(self, listed: TopicId) -> bool {
         self == Self::default() || listed.is_zero() || self == listed.into()
     }

@@ -5,12 +5,13 @@
 
 use super::log_offsets::LogOffsets;
 
-/// A `retention.bytes` that a switch or a failover has set above the value of the original.
+/// A `retention.bytes` that a switch or a failover has set above the value of the source topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaisedLimit {
-    /// The value that the owner of the topic has chosen.
+    /// The value that the topic's administrator had configured.
     pub original: i64,
     pub raised: i64,
-    /// The end offsets of the oversized partitions. All fillers are gone once the logs start there.
+    /// The end offsets of the oversized partitions. Once the log start offsets have reached them,
+    /// all fillers are gone.
     pub log_ends: LogOffsets,
 }

@@ -1,13 +1,14 @@
-//! After a switch or failover has *stopped* a topic, truemirror watches the old source for *late
-//! writes*: records from producers that have not moved. This file has the watch as the state topic
-//! stores it, and the texts of its alert.
+//! A switch or failover *stops* a topic: its mirroring ends, and clients move to the destination.
+//! truemirror then *watches* the old source for *late writes*: records from producers that have not
+//! moved. This file has the results as the state topic stores them, and the texts of the alert.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::types::{ProducerId, TopicId};
 
-/// The watch on a source topic, from the end of its stop until the next start.
+/// The watch on a source topic. It lasts from the completion of the stop until mirroring starts
+/// again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceWatch {
     /// The beginning of the watch, in milliseconds since 1970.
@@ -16,7 +17,7 @@ pub struct SourceWatch {
     pub is_over: bool,
     /// The source topic that `partitions` is about.
     pub topic_id: TopicId,
-    /// By index. Empty until the source has listed the topic.
+    /// By partition index. Empty until the source has responded with the topic's metadata.
     pub partitions: Vec<WatchedPartition>,
     /// The first producers that wrote after the stop.
     pub producers: Vec<LateProducer>,
@@ -68,14 +69,15 @@ impl fmt::Display for LateProducer {
 /// The records that producers wrote to a source topic after its stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateWrites {
-    /// Their number.
+    /// The number of records.
     pub records: i64,
     /// The first of their producers. A producer that is not idempotent has no id.
     pub producers: Vec<LateProducer>,
 }
 
 impl LateWrites {
-    /// The remedy. Its command lacks mirror and topic.
+    /// The advice for the operator. The command in it is given without its mirror and topic
+    /// options.
     #[doc(hidden)]
     pub const REMEDY: &str = "move the producers to the destination; if the source is still in use \
                               intentionally, truemirror recover acknowledges this";
@@ -132,7 +134,8 @@ impl SourceWatch {
         .collect()
     }
 
-    /// This watch without the records that it has counted so far.
+    /// Returns this watch without the records that it has counted so far, after an operator has
+    /// acknowledged them.
     pub(crate) fn acknowledged(&self) -> Self {
         let ends = self.partitions.iter().map(|watched| watched.end);
         Self {
@@ -142,7 +145,7 @@ impl SourceWatch {
         }
     }
 
-    /// This watch after its end.
+    /// Returns this watch marked as over, without its results.
     #[doc(hidden)]
     pub fn ended(&self) -> Self {
         Self {

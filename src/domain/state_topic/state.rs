@@ -24,7 +24,8 @@ pub enum PartitionState {
     Pausing,
     /// 4: copies nothing. The copy stays read-only.
     Paused,
-    /// 5: copies the last records and fences late appends.
+    /// 5: copies the last records before the partition becomes writable, and makes sure that the
+    /// brokers reject any delayed append of truemirror's.
     Stopping,
     /// 6: an ordinary partition, writable for clients.
     Stopped,
@@ -134,8 +135,9 @@ impl PartitionState {
         }
     }
 
-    /// The state of a retry, if this was the state before FAILED. EPOCH_FENCING and PAUSING cannot
-    /// follow FAILED, so the partition goes back to MIRRORING first.
+    /// Returns the state in which a FAILED partition is retried, if this was its state before the
+    /// failure. EPOCH_FENCING and PAUSING cannot follow FAILED, so the partition goes back to
+    /// MIRRORING first.
     pub const fn retried_as(self) -> Self {
         match self {
             Self::Unknown | Self::LogTruncation | Self::Failed | Self::Stopped => {
@@ -161,12 +163,12 @@ pub enum DesiredState {
     Mirroring,
     /// Stop copying until `resume`.
     Paused,
-    /// Make the copy an ordinary topic.
+    /// End mirroring, and make the destination topic an ordinary, writable topic.
     Stopped,
 }
 
 impl DesiredState {
-    /// The matching partition state, for records and messages.
+    /// The matching partition state, for use in state records and messages.
     pub const fn as_state(self) -> PartitionState {
         match self {
             Self::Mirroring => PartitionState::Mirroring,

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use crate::append::unconfirmed::UnconfirmedOffsets;
 
-/// A stop that an operator has ordered. A switch needs no such note, because it compares both logs
-/// before it stops.
+/// The state record of a stop that an operator has ordered. A planned switch needs none, because it
+/// checks that both logs are equal before it stops mirroring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StopNote {
     /// The source has responded during the stop.
     pub source_has_answered: bool,
-    /// An operator has ended the wait for the source.
+    /// An operator has told the stop not to wait for the source any longer.
     pub is_abandoned: bool,
-    /// The mirror had not begun to copy the topic, so the partitions' owners have nothing to
-    /// report.
+    /// The mirror had not begun to copy the topic, so no process has progress to report for its
+    /// partitions.
     pub is_uncopied: bool,
     /// `None` until all partitions are STOPPED.
     pub result: Option<StopResult>,
@@ -28,14 +28,15 @@ pub struct StopResult {
     /// The `metadata_refresh_interval` at the time of the stop.
     pub refresh_interval: Duration,
     pub partitions: BTreeMap<i32, StoppedPartition>,
-    /// `partitions` has only the worst partitions, and others lack records too, or may lack some.
+    /// `partitions` has only the worst partitions, and some that were left out are, or may be,
+    /// missing records too.
     pub omits_incomplete_partitions: bool,
 }
 
 /// The state of the source when all partitions were STOPPED, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SourceAtEnd {
-    /// It has listed its topics.
+    /// The source has responded with the list of its topics.
     Listed,
     /// A broker is up, but an authentication failure, a quota or a network problem kept it from
     /// listing them.
@@ -44,7 +45,7 @@ pub enum SourceAtEnd {
     Unreachable,
 }
 
-/// The end of one copy.
+/// How far one partition had been mirrored when it was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoppedPartition {
     pub ending: Ending,
@@ -52,8 +53,8 @@ pub struct StoppedPartition {
     pub end_offset: i64,
     /// The source's high watermark when it was last read, during the stop or at its end.
     pub source_end_offset: Option<i64>,
-    /// The source's last stable offset before the stop. `None` if the source did not respond to the
-    /// partition's owner during the stop.
+    /// The source's last stable offset before the stop. `None` if, during the stop, the source did
+    /// not respond to the process that mirrored the partition.
     pub decided_end: Option<i64>,
     /// The lower and upper bounds of the number of records that are missing from the copy.
     pub least_records: i64,
@@ -62,9 +63,11 @@ pub struct StoppedPartition {
     pub decided_records: i64,
     /// The transactions that were open at the source. The copy lacks their records if they commit.
     pub open_transactions: i32,
-    /// The time from the last moment at which the copy had every offset of the source to the stop.
+    /// How long before the stop the copy last had every offset of the source.
     pub age: Option<Duration>,
-    /// Offsets of the log that do not count as copied, because a request may be misplaced there.
+    /// Offsets at the end of the destination's log that do not count as copied. They were appended
+    /// without waiting for the followers, so a leader change may have put records at the wrong
+    /// offsets.
     pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 
@@ -79,8 +82,9 @@ pub enum Ending {
     GivenUp,
     /// The partition was PAUSED or FAILED before the stop.
     Halted,
-    /// The owner exited before it could report, or runs an older version.
+    /// The process that mirrored the partition exited before it could report, or runs an older
+    /// version.
     Unreported,
-    /// The clients have used the source, and the mirror had not begun to copy from there.
+    /// Clients have been using the source, but the mirror had not begun to copy from there.
     Uncopied,
 }

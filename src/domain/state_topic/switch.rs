@@ -14,22 +14,22 @@ pub enum SwitchStep {
     Check,
     /// Denies writes at the source, or waits until they end.
     Quiet,
-    /// Waits for the last records.
+    /// Waits until the last records are mirrored.
     Records,
     /// Syncs the final consumer offsets.
     Commits,
     /// Compares the ends of both logs.
     Compare,
-    /// The switch has committed to stopping its topics. That can take several appends, so some
-    /// topics may not be recorded as stopped yet.
+    /// The switch can no longer be aborted, and stops the mirroring of its topics. That can take
+    /// several appends to the state topic, so some topics may not be stored as stopped yet.
     Stop,
     /// Waits until clients may write at the destination.
     Writable,
     /// The destination is writable.
     Done,
-    /// Lifts the write fence.
+    /// The switch is being aborted, and removes the ACL that denies writes at the source.
     GivingUp,
-    /// The switch has ended without its stop.
+    /// The switch was aborted, and its topics are still mirrored.
     GivenUp,
 }
 
@@ -85,11 +85,11 @@ pub struct SwitchOptions {
     pub names: Vec<Arc<str>>,
     /// Regular expressions that match the whole names of more topics.
     pub patterns: Vec<Arc<str>>,
-    /// An ACL denies writes at the source.
+    /// The switch denies writes at the source with an ACL (a *write fence*).
     pub fence: bool,
-    /// The stop raises the leader epochs.
+    /// The switch raises the destination's leader epochs above the source's.
     pub raise_epochs: bool,
-    /// The switch is given up if its stop is not decided after this time.
+    /// The switch is aborted if it has not reached the step `Stop` after this time.
     pub timeout: Duration,
 }
 
@@ -104,19 +104,20 @@ pub struct SwitchValue {
     pub topics: Vec<Arc<str>>,
     /// The current step.
     pub step: SwitchStep,
-    /// The time of each step so far, in the order of the steps. Each coordinator adds the time on
-    /// its own clock.
+    /// The time of each step so far, in the order of the steps. Each process that runs the switch
+    /// adds the time that it has measured on its own clock.
     pub took: Vec<Duration>,
-    /// Why the step waits, or why the switch was given up.
+    /// Why the step waits, or why the switch was aborted.
     pub reason: Option<Arc<str>>,
-    /// Facts that the operator must read at the end.
+    /// Warnings to show to the operator when the switch ends.
     pub warnings: Vec<Arc<str>>,
-    /// The source has partitions without a copy, so all processes list the clusters often.
+    /// The source has partitions that are not mirrored yet. While this is set, all processes
+    /// refresh the metadata of both clusters more often.
     pub lacks_partitions: bool,
 }
 
 impl SwitchValue {
-    /// True if the switch runs and needs the write fence of this topic.
+    /// True if the switch is running and includes this topic, so its write fence must stay.
     #[doc(hidden)]
     pub fn has(&self, topic: &str) -> bool {
         self.step < SwitchStep::Done

@@ -4,30 +4,30 @@
 
 use crate::types::{LeaderEpoch, TopicId};
 
-/// One turn of a partition.
+/// The offsets of one turn of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History {
     /// The topic that was read.
     pub source_topic_id: TopicId,
     /// The topic that was written.
     pub destination_topic_id: TopicId,
-    /// Counts the turns between these two topics, in both directions. Clocks of two clusters
-    /// cannot order them.
+    /// The number of this turn among all turns between these two topics, in both directions. Turns
+    /// are counted because the clocks of two clusters cannot be trusted to order them.
     pub round: i32,
     /// The first offset that the mirror wrote in this turn.
     pub written_from: i64,
-    /// Both logs had the same records below this offset, when the record was written.
+    /// Both logs had the same records below this offset when this value was stored.
     pub copied_end: i64,
-    /// The source's leader epoch at `copied_end`. The source has lost the copied record at an
-    /// offset with a later epoch.
+    /// The source's leader epoch at `copied_end`. If the source later has a higher epoch at a
+    /// copied offset, it has lost the record that was copied from there.
     pub source_epoch: LeaderEpoch,
-    /// The end of the destination's log at the stop, with the control records of the stop. `None`
-    /// before the stop.
+    /// The destination's log end offset when the turn ended, including the control records that
+    /// truemirror writes at that point. `None` while the turn lasts.
     pub log_end: Option<i64>,
 }
 
 impl History {
-    /// A stopped turn of which only the topics are known.
+    /// A turn that has ended, and of which only the topic ids are known.
     pub fn unknown(ids: (TopicId, TopicId)) -> Self {
         let (source_topic_id, destination_topic_id) = ids;
         Self {
@@ -68,7 +68,7 @@ pub struct AuthoredTurn {
 }
 
 impl AuthoredTurn {
-    /// True for a turn of this mirror that was not stopped.
+    /// True for a turn of this mirror that has not ended.
     pub fn goes_on(&self) -> bool {
         self.author == Author::Itself && self.history.log_end.is_none()
     }

@@ -1,7 +1,10 @@
 //! The state topic records about *unmirrored* topics: those that were deleted or recreated on the
-//! active cluster, deselected, or finished. Their copy on the standby is kept at first, and its
-//! *outlook* says whether it will expire, be replaced or stay. `topics::unmirrored` and
-//! `topics::kept_copy` make these decisions.
+//! active cluster, are no longer selected, or were ended by `truemirror finish`. Their copy on the
+//! standby is kept at first, and its *outlook* says whether it will expire, be replaced or stay.
+//! `topics::unmirrored` and `topics::kept_copy` make these decisions.
+//!
+//! To *replace* a copy is to save its records to a separate *rescue topic*, and then mirror the
+//! recreated topic in its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,27 +32,27 @@ pub struct Unmirrored {
     pub cause: UnmirroredCause,
     /// When truemirror noticed the cause, in milliseconds since 1970.
     pub since_ms: i64,
-    /// The original and its copy. A later topic of the same name has another id.
+    /// The ids of the original topic and its copy. A later topic of the same name has another id.
     pub ids: BySide<TopicId>,
 }
 
 impl Unmirrored {
-    /// True if the state records of the topic are kept but ignored. Those of a finished topic are
-    /// removed instead.
+    /// True if the other state records of the topic are kept but ignored. After `truemirror finish`
+    /// they are removed instead.
     pub fn hides_records(&self) -> bool {
         self.cause != UnmirroredCause::Finished
     }
 
-    /// True if the source has a new topic under this name. A listing can show that before the note
-    /// does.
+    /// True if the source has a new topic under this name. `is_listed` says that the source's
+    /// metadata has the name, which can be known before `cause` is updated.
     pub fn is_recreated(&self, is_listed: bool) -> bool {
         self.cause == UnmirroredCause::Recreated
             || (self.cause == UnmirroredCause::Deleted && is_listed)
     }
 }
 
-/// The write fence that `finish` leaves on a standby. If mirroring resumes, these ACLs are
-/// truemirror's again, so that the next switch or failover removes them.
+/// The ACLs that deny Write, which `truemirror finish` leaves on a standby. If mirroring resumes,
+/// truemirror manages them again, so that the next switch or failover removes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeftFence {
     pub denies_all_users: bool,
@@ -74,12 +77,12 @@ impl LeftFence {
 pub struct KeptCopy {
     pub outlook: Outlook,
     pub contents: Contents,
-    /// Checksums of the consumer offsets that the copy had after the deletion; `None` until they
-    /// are read.
+    /// Checksums of the consumer offsets that the copy had right after the deletion; `None` until
+    /// they are read. An offset that is not among them shows that a group has used the copy since.
     pub first_offset_checksums: Option<BTreeSet<i64>>,
     /// The groups on the active cluster that still subscribe to the deleted topic.
     pub subscribers: Vec<Arc<str>>,
-    /// `None` until a replacement begins.
+    /// `None` until truemirror begins to replace the copy.
     pub rescue: Option<CopyRescue>,
 }
 
@@ -99,12 +102,14 @@ pub struct PartitionContents {
     pub read_end: i64,
     /// The offset after the last record, or 0. Only control records follow it.
     pub records_end: i64,
-    /// The first record that the active cluster never had.
+    /// The offset of the first record that the active cluster never had, because a client wrote it
+    /// to the copy.
     pub own_from: Option<i64>,
 }
 
 impl Contents {
-    /// An upper bound of the records that the active cluster never had; `None` if it is unknown.
+    /// An upper bound of the number of records that the active cluster never had; `None` if it is
+    /// unknown.
     pub fn own_records(&self) -> Option<u64> {
         let counts = self
             .partitions
@@ -115,8 +120,8 @@ impl Contents {
     }
 }
 
-/// The rescue topics of a replacement. Their names are recorded first, so that another process
-/// continues with the same topics.
+/// The rescue topics to which the records of a copy are saved before it is replaced. Their names
+/// are stored first, so that another process continues with the same topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyRescue {
     /// For the records of the deleted topic.
@@ -150,20 +155,26 @@ impl Outlook {
 pub enum KeepReason {
     /// `keep_deleted` is not set.
     NoSetting,
-    /// No topic id proves that the source still has its other topics.
+    /// No topic id proves that the source still has its other topics. The cluster may have been
+    /// wiped or replaced, so the deletion may not be intended.
     NoProof,
+    /// Applications may be using the destination cluster.
     NotStandby,
+    /// Mirroring of the topic is paused.
     Paused,
+    /// A client has written to the copy.
     OwnRecords,
     /// This group has members that are assigned the copy.
     Reader(Arc<str>),
     /// This group has committed an offset in the copy since the deletion.
     NewCommittedOffset(Arc<str>),
-    /// With `rescue = false`, a replacement would lose the old records.
+    /// With `rescue = false`, replacing the copy would lose the old records.
     NoRescue,
+    /// The copy is too large to be replaced automatically.
     TooLarge,
     /// This group had not consumed all records.
     UnreadRecords(Arc<str>),
+    /// The old topic had no retention limit, or its limit is unknown.
     UnlimitedRetention,
     /// A request has failed with this error.
     Error(Arc<str>),

@@ -1,11 +1,13 @@
-//! The keys and values of the main records in the state topic: coordinators, mirrors, topics,
-//! partitions and copied ACLs. The `wire` crate encodes them.
+//! The keys and values of the main records in the state topic: mirrors, topics, partitions, copied
+//! ACLs, and the truemirror process that writes each state topic partition (its *coordinator*). The
+//! `wire` crate encodes them.
 //!
-//! A topic is *held* while truemirror's config overrides apply to it. A *stop* ends its mirroring
-//! and makes it writable, and a *turn* is one period of mirroring it in one direction.
+//! While a topic is mirrored, truemirror overrides some of its configs on the destination. A
+//! *stop*, as in a switch or failover, ends the mirroring, restores those configs and makes the
+//! topic writable. A *turn* is one period of mirroring a topic in one direction.
 //!
-//! The topic is compacted, so keys include the topic and the partition. With KIP-1279's own key,
-//! the name of the mirror, compaction would keep only one partition per mirror.
+//! The state topic is compacted, so keys include the topic and the partition. With KIP-1279's own
+//! key, the name of the mirror, compaction would keep only one partition per mirror.
 
 use std::fmt;
 use std::sync::Arc;
@@ -93,10 +95,10 @@ impl fmt::Display for MirrorPartition {
     }
 }
 
-/// The key of a record.
+/// The key of a state record. The type numbers are those in the encoded key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StateKey {
-    /// Type 0: the coordinator of this state partition.
+    /// Type 0: the coordinator of this state topic partition.
     Coordinator,
     /// Type 1: the offset at which a partition was stopped.
     LastMirrorEpochs(MirrorPartition),
@@ -114,7 +116,8 @@ pub enum StateKey {
         /// Its name.
         mirror: Arc<str>,
     },
-    /// Type 6: a stopped topic whose mirror was deleted. The topic belongs to its clients.
+    /// Type 6: a stopped topic whose mirror was deleted. Clients may be writing to the topic, so a
+    /// later mirror must not overwrite it.
     StoppedTopic {
         /// The topic.
         topic: Arc<str>,
@@ -126,7 +129,7 @@ pub enum StateKey {
         /// The subject of the record.
         key: GroupKey,
     },
-    /// Type 7: the last turn of a partition.
+    /// Type 7: the offsets of the last turn of a partition.
     History(MirrorPartition),
     /// Type 5: an ACL that a mirror has created at the destination, or is about to create.
     CopiedAcl {
@@ -138,7 +141,7 @@ pub enum StateKey {
 }
 
 impl StateKey {
-    /// The mirror with which the record is removed; `None` for a record that outlives mirrors.
+    /// The mirror whose deletion removes this state record; `None` for one that outlives mirrors.
     pub fn mirror(&self) -> Option<&Arc<str>> {
         match self {
             Self::Coordinator | Self::StoppedTopic { .. } => None,
@@ -153,14 +156,14 @@ impl StateKey {
     }
 }
 
-/// The coordinator of a state partition.
+/// The truemirror process that writes a partition of the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoordinatorValue {
-    /// The sidecar's id.
+    /// The id of the process.
     pub sidecar: Arc<str>,
     /// The random id of this run of the process.
     pub incarnation: Arc<str>,
-    /// Its listener, `host:port`.
+    /// The `host:port` at which it accepts requests from operators and other processes.
     pub address: Arc<str>,
     /// The time of this record, in milliseconds since 1970.
     pub time_ms: i64,
@@ -186,27 +189,31 @@ pub struct PartitionValue {
     pub retry_attempt: i16,
     /// Why it is FAILED, in words.
     pub error_message: Option<Arc<str>>,
-    /// Counts the changes of this key. Orders states independently of the order of records.
+    /// The version of this value, which counts its changes. It orders states independently of the
+    /// order of their records in the log.
     pub state_epoch: i32,
-    /// Below this offset of the destination, records count as adopted: their producer is not ours.
-    /// -1: not recorded.
+    /// The destination's records below this offset were there before the mirror started, so they do
+    /// not have truemirror's producer id. -1 if not recorded.
     pub adopted_below: i64,
-    /// The generation of our producer id. It changes when a producer id has no epochs left.
+    /// The generation of truemirror's producer id. It changes when a producer id has no epochs
+    /// left.
     pub producer_generation: i32,
     /// For FAILED: the destination topic differs from its source, or is being recreated.
     pub divergence: Option<Divergence>,
-    /// Possible losses of the copy, until an operator acknowledges them.
+    /// Certain and possible data loss of the copy, until an operator acknowledges it.
     pub doubts: DataLoss,
-    /// Whether the log may hold fillers that consumers can see.
+    /// Whether the log may hold placeholder records that consumers can see. truemirror writes those
+    /// at empty offsets, and has them removed afterwards.
     pub fill_stage: FillStage,
 }
 
-/// Certain and possible losses of a copy. Offsets are the source's.
+/// Certain and possible data loss of a copy. Offsets are the source's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DataLoss {
-    /// The source removed records between these offsets before the copy. The end is exclusive.
+    /// The source removed records between these offsets before they were mirrored. The end is
+    /// exclusive.
     pub gap: Option<(i64, i64)>,
-    /// The copy of a compacted topic may have missed deletions from this offset on.
+    /// The copy of a compacted topic may have missed tombstones from this offset on.
     pub uncertain_from: Option<i64>,
 }
 
@@ -223,7 +230,8 @@ impl DataLoss {
         *self == Self::default()
     }
 
-    /// Adds a gap. Several gaps become one range.
+    /// Adds a range of offsets that the source removed before they were mirrored. Several ranges
+    /// are merged into one.
     pub fn with_gap(self, from: i64, end: i64) -> Self {
         let (first, last) = self.gap.unwrap_or((from, end));
         Self {
@@ -259,14 +267,14 @@ impl DataLoss {
     }
 }
 
-/// The difference between a partition and its source, which ended the copy into this destination
-/// topic.
+/// Where a destination partition differs from its source. Mirroring into this destination topic has
+/// ended because of that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Divergence {
     /// The id of the destination topic.
     pub destination_topic_id: TopicId,
     /// The first different offset. -1 if only another partition of the topic differs, and this
-    /// partition waits for the new topic.
+    /// partition waits for the topic to be recreated.
     pub offset: i64,
 }
 
@@ -278,7 +286,9 @@ impl Divergence {
 }
 
 impl PartitionValue {
-    /// The state for operators. A partition whose gap has empty records is not ready for consumers.
+    /// The state to show to operators. While the offsets that the source no longer has are being
+    /// filled with empty records, the partition is not ready for consumers. So it is shown as
+    /// LOG_TRUNCATION, the state before MIRRORING.
     #[doc(hidden)]
     pub fn shown_state(&self) -> PartitionState {
         match (self.state, self.fill_stage) {
@@ -312,12 +322,12 @@ impl Default for PartitionValue {
     }
 }
 
-/// The record of a topic.
+/// The state record of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicValue {
     /// The desired state.
     pub desired: DesiredState,
-    /// Counts the records of this key.
+    /// The version of this value, which counts its changes.
     pub state_epoch: i32,
     /// The source topic's id; all zero if unknown.
     pub source_topic_id: TopicId,
@@ -325,73 +335,79 @@ pub struct TopicValue {
     pub destination_topic_id: TopicId,
     /// The values that `stop` restores for the overridden configs. `None` is the broker's default.
     pub restored_configs: Vec<(Arc<str>, Option<Arc<str>>)>,
-    /// The id of a destination topic that truemirror deletes and creates again.
+    /// Set while truemirror recreates or truncates a diverged destination topic: the id of that
+    /// topic.
     pub recreating: Option<TopicId>,
     /// The ACL that denies Write to the destination topic is ours, or truemirror is about to create
     /// it. See [`read_only`](crate::topics::read_only).
     pub write_denied: bool,
-    /// The write fences of switches.
+    /// The ACLs with which switches have denied Write to the topic.
     pub write_fences: WriteFences,
-    /// The last sync of group offsets after the stop is complete. From then on truemirror leaves
-    /// the offsets to the clients.
+    /// True once the stop has synced the consumer offsets for the last time. From then on
+    /// truemirror leaves the offsets to the clients.
     pub last_round_made: bool,
-    /// The topic with the records that only the destination had before truemirror last deleted or
-    /// truncated this topic.
+    /// The topic to which truemirror saved the records that only the destination had, before it
+    /// last deleted or truncated this topic.
     pub rescue_topic: Option<Arc<str>>,
-    /// The records in `rescue_topic` have not been deleted or truncated from this topic yet. An
-    /// interrupted repair continues with the same rescue topic.
+    /// The records in `rescue_topic` have not been deleted or truncated from this topic yet. If
+    /// that operation is interrupted, it continues with the same `rescue_topic`.
     pub rescue_is_open: bool,
-    /// Counts the turns of both mirrors of a pair; 0 for a turn that began without the pair.
+    /// The number of this turn, counted across this mirror and its reverse mirror; 0 for a turn
+    /// that began without a reverse mirror.
     pub turn: i32,
-    /// The mirror is about to take its turn, unless its pair has the topic.
+    /// Set while the mirror is about to start a turn. It does not start if it finds that the
+    /// reverse mirror is mirroring the topic.
     pub claim: Option<Claim>,
     /// The number of partitions when the mirror began to copy into this destination topic.
     pub first_partitions: Option<i32>,
-    /// The watch for producers that still write to the source. Only a stopped topic has one.
+    /// The results of checking for producers that still write to the source. Only a stopped topic
+    /// has them.
     pub source_watch: Option<SourceWatch>,
     /// The leader epochs of the source, and the progress of `stop --raise-epochs`.
     pub leader_epochs: LeaderEpochs,
-    /// The stop first copies what the source has added. No partition of the topic becomes STOPPED
-    /// until then.
+    /// Set while the stop first mirrors a topic or partitions that the source has just added. No
+    /// partition of the topic becomes STOPPED until then.
     pub stop_adds: Option<Addition>,
     /// `stop --all` has stopped the topic, so the whole mirror has failed over.
     pub stopped_with_all: bool,
 }
 
-/// The write fences of a topic: ACLs that deny Write on the cluster that a switch has left. A fence
-/// has a random id, which is never 0.
+/// The *write fences* of a topic: ACLs that deny Write on the cluster that the clients have left in
+/// a switch. A fence has a random id, which is never 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteFences {
-    /// The fence that the mirror has set at its source, or is about to set.
+    /// The id of the fence that the mirror has set at its source, or is about to set.
     pub at_source: Option<i64>,
-    /// The last fence that the mirror has taken over at its destination.
+    /// The id of the last fence that the reverse mirror had set at this mirror's destination, and
+    /// that this mirror has taken over.
     pub taken: Option<i64>,
-    /// The principals that the mirror's ACLs deny at the destination in place of that fence. Has
-    /// `User:*` until the fence itself is gone.
+    /// The principals to which the mirror's own ACLs deny Write at the destination, in place of
+    /// that fence. Includes `User:*` until the fence itself is gone.
     pub denied: Vec<Arc<str>>,
 }
 
-/// The claim of a mirror to a topic, which stays stopped meanwhile.
+/// A mirror's announcement that it is about to start mirroring a topic. The topic stays stopped
+/// meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// Only the claim has recorded the topic.
+    /// The topic's state record was created only for this announcement.
     First,
-    /// The mirror has had the topic before.
+    /// The mirror has mirrored the topic before.
     Again,
 }
 
 /// Partitions or a topic that the source added shortly before a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addition {
-    /// Partitions of a recorded topic.
+    /// New partitions of a topic that the mirror already has.
     Partitions,
-    /// The whole topic. Only the stop has recorded it.
+    /// The whole topic. Its state record was created by the stop.
     Topic,
 }
 
 impl TopicValue {
-    /// The desired state of a partition with this recorded state. While a stop waits for additions,
-    /// partitions without a copy keep mirroring.
+    /// Returns the desired state of a partition that is in the `recorded` state. While a stop waits
+    /// for new partitions, those that have no copy yet must still be mirrored.
     #[doc(hidden)]
     pub fn desired_of(&self, recorded: PartitionState) -> DesiredState {
         match (self.stop_adds, recorded) {
@@ -415,7 +431,7 @@ impl TopicValue {
         self.desired == DesiredState::Mirroring && self.recreating.is_none()
     }
 
-    /// True while the topic is mirrored, and its configs are held or soon will be.
+    /// True while the topic is mirrored, and has its config overrides or soon will.
     pub fn is_held(&self) -> bool {
         self.is_copied() && !self.restored_configs.is_empty()
     }
@@ -430,15 +446,16 @@ impl TopicValue {
                 .is_some_and(|first| partition >= first)
     }
 
-    /// True while the topic belongs to its clients, which is until the config overrides for a new
-    /// copy are applied.
+    /// True while clients may use the topic. After a stop, that lasts until the config overrides
+    /// are applied for the next turn.
     #[doc(hidden)]
     pub fn belongs_to_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
     }
 
-    /// The ids of the original and its copy. Until the overrides are next applied or a repair runs,
-    /// a record has only the ids of an earlier turn.
+    /// The ids of the source topic and its copy. `None` while the stored ids are only those of an
+    /// earlier turn. They are renewed when the config overrides are next applied, or when
+    /// truemirror recreates or truncates the topic.
     #[doc(hidden)]
     pub fn current_ids(&self) -> Option<BySide<TopicId>> {
         let ids = BySide {
@@ -453,14 +470,15 @@ impl TopicValue {
         self.write_denied || !self.write_fences.denied.is_empty()
     }
 
-    /// True for a stopped topic that still has held configs or the ACL that denies Write.
+    /// True for a stopped topic that still has config overrides or an ACL that denies Write. These
+    /// must be removed before clients can use it.
     pub fn is_to_be_given_back(&self) -> bool {
         let is_ours = !self.restored_configs.is_empty() || self.denies_writes();
         self.desired == DesiredState::Stopped && is_ours && self.stop_adds.is_none()
     }
 
-    /// True while truemirror may deny Write to the topic: the topic is held or already has our ACL,
-    /// and is not stopped.
+    /// True while truemirror may deny Write to the topic: it is not stopped, and has the config
+    /// overrides or already has truemirror's ACL.
     pub fn may_be_denied(&self) -> bool {
         let is_known = self.recreating.is_none() && !self.restored_configs.is_empty();
         self.desired != DesiredState::Stopped && (is_known || self.write_denied)
@@ -486,16 +504,16 @@ impl TopicValue {
     }
 }
 
-/// The record of a mirror.
+/// The state record of a mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorValue {
     /// The source cluster's id at first contact; empty if it had none.
     pub source_cluster_id: Arc<str>,
-    /// The fingerprint of the coordinator's configuration; 0 if unknown.
+    /// A checksum of the mirror's settings in the coordinator's configuration file; 0 if unknown.
     pub fingerprint: i64,
-    /// Counts the records of this key.
+    /// The version of this value, which counts its changes.
     pub state_epoch: i32,
-    /// The mirror in the other direction, by the coordinator's configuration.
+    /// The name of the reverse mirror, according to the coordinator's configuration file.
     pub pair: Option<Arc<str>>,
     /// True while truemirror deletes the mirror.
     pub deleting: bool,
@@ -510,11 +528,12 @@ pub struct StoppedTopicValue {
     pub mirror: Arc<str>,
     /// The destination topic's id; all zero if it is not known.
     pub destination_topic_id: TopicId,
-    /// The last turns of the partitions whose records were in this state partition, by index.
+    /// The last turn of each partition, with its index. Includes only partitions whose state was in
+    /// this state topic partition.
     pub histories: Vec<(i32, History)>,
 }
 
-/// The record of a copied ACL.
+/// The state record of a copied ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopiedAclValue {
     /// The time of this record, in milliseconds since 1970.
@@ -545,7 +564,8 @@ pub enum StateValue {
 }
 
 impl StateValue {
-    /// The state epoch, if the value has one. A record with a smaller state epoch is out of date.
+    /// The version of the value (its *state epoch*), if it has one. A record with a smaller state
+    /// epoch than another of its key is out of date.
     pub fn state_epoch(&self) -> Option<i32> {
         match self {
             Self::Coordinator(_)

@@ -26,7 +26,7 @@ pub struct FollowerRequest {
 /// The response to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerResponse {
-    /// We do not lead the partition.
+    /// truemirror does not lead the partition.
     NotLeader,
     /// The follower must truncate its log to the end of this epoch.
     Diverges {
@@ -37,12 +37,12 @@ pub enum FollowerResponse {
     },
     /// The follower's log ends where ours ends. All of it is replicated.
     AtEnd,
-    /// The follower already knows all that. The response is sent when its request has waited long
-    /// enough.
+    /// The follower has already received `AtEnd`. The response is sent when its request has waited
+    /// long enough.
     NothingNew,
 }
 
-/// How far a follower is.
+/// How far a follower has confirmed the new log end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FollowerProgress {
     /// It was told that its log has the right end.
@@ -51,17 +51,18 @@ enum FollowerProgress {
     Confirmed,
 }
 
-/// The log of one partition that truemirror is to lead, or leads.
+/// The shortened log of one partition that truemirror leads, or is about to lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutLog {
     end: i64,
     /// The epoch of the last record below `end`; `None` without such a record.
     last_epoch: Option<LeaderEpoch>,
-    /// The epoch of the leader before us.
+    /// The epoch of the real leader that truemirror has followed.
     followed: LeaderEpoch,
     /// The epoch in which we lead. We learn it from the first follower request.
     leads_in: Option<LeaderEpoch>,
     followers: BTreeMap<BrokerId, FollowerProgress>,
+    /// truemirror has ended its leadership.
     closed: bool,
 }
 
@@ -89,7 +90,7 @@ impl CutLog {
         self.leads_in.is_some()
     }
 
-    /// True if the logs of all these brokers end here, and they know it.
+    /// True if the logs of all these brokers end at `end`, and they have confirmed it.
     pub fn is_cut_at(&self, brokers: &[BrokerId]) -> bool {
         let knows = |id: &BrokerId| self.followers.get(id) == Some(&FollowerProgress::Confirmed);
         self.leads() && brokers.iter().all(knows)
@@ -195,14 +196,14 @@ mod tests {
             // The follower has more records, of the same epoch or of later ones.
             (Some(3), request(6, 100, 3), diverges(3)),
             (Some(3), request(6, 100, 5), diverges(3)),
-            // It has nothing more, but an epoch that we do not have.
+            // It has no more records, but its last one has an epoch that we do not have.
             (Some(3), request(6, 70, 4), diverges(3)),
             (Some(3), request(6, 70, 3), FollowerResponse::AtEnd),
             // It lacks records that we cannot send, or has an epoch that we know nothing of.
             (Some(3), request(6, 60, 3), FollowerResponse::NotLeader),
             (Some(3), request(6, 60, 2), FollowerResponse::NotLeader),
             (Some(3), request(6, 100, 7), FollowerResponse::NotLeader),
-            // Nothing stays.
+            // No record stays: the whole log is truncated.
             (None, request(6, 100, 3), diverges(3)),
             (None, request(6, 70, -1), FollowerResponse::AtEnd),
             (None, request(6, 100, -1), FollowerResponse::NotLeader),
@@ -227,7 +228,7 @@ mod tests {
         assert_eq!(log.answer(TWO, at_end), FollowerResponse::AtEnd);
         assert_eq!(log.answer(TWO, at_end), FollowerResponse::NothingNew);
         assert!(log.is_cut_at(&[ONE, TWO]));
-        // Somebody else has led in between.
+        // Another broker has been the leader in between.
         assert_eq!(log.answer(TWO, request(8, 90, 7)), diverges(3));
         assert!(!log.is_cut_at(&[ONE]));
         log.close();

@@ -11,11 +11,13 @@
 //!            ──► the real brokers have the partition again
 //! ```
 //!
-//! truemirror follows the leader from the end of the log. As the leader it has a [`CutLog`], which
-//! ends where the followers must end, or a `ServedLog`, which has only copies of the source's
-//! records. So it holds nothing that could be lost, and the real brokers can always continue
-//! without it. Each [`TakeoverStep`] follows from the cluster's current metadata, so a process that
-//! continues after a crash needs no saved state.
+//! truemirror follows the leader from the end of the log, so it fetches no existing records. As the
+//! leader it presents one of two logs. A [`CutLog`] has no records, and ends where the followers
+//! must truncate. A `ServedLog` has only copies of the source's records. So truemirror holds
+//! nothing that could be lost, and the real brokers can always continue without it.
+//!
+//! Each [`TakeoverStep`] follows from the cluster's current metadata, so a process that continues
+//! after a crash needs no saved state.
 
 mod cut_log;
 mod placement;

@@ -25,9 +25,11 @@ const REAL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 const FAULTY_STEPS: u32 = 150;
 /// The controller fences a broker after this many steps without a heartbeat.
 const SESSION: u32 = 40;
-/// The records of each log carry the epochs in which they were written.
+/// The initial log of each broker. Each record is represented by the leader epoch in which it was
+/// written.
 const LOG: [i32; 10] = [0, 0, 0, 1, 1, 1, 1, 4, 4, 4];
-/// The batches of a source with holes. Its retention has removed those below `START`.
+/// The offset ranges of the batches of a source, with unused offsets between them. Its retention
+/// has removed those below `START`.
 const BATCHES: [Range<i64>; 6] = [
     0..5,
     5..10,
@@ -100,8 +102,8 @@ impl Controller {
 
     fn assign(&mut self, target: Vec<BrokerId>) {
         let pending = self.pending.take();
-        // Kafka never completes a reassignment that removes a broker which is still being added
-        // (measured).
+        // Kafka never completes a reassignment that removes a broker which is still being added.
+        // This was observed on real brokers.
         let is_stuck = pending
             .as_ref()
             .is_some_and(|pending| !pending.before.contains(&US) && !target.contains(&US));
@@ -132,7 +134,7 @@ impl Controller {
         }
     }
 
-    /// False if nothing was pending.
+    /// Cancels the pending reassignment. Returns false if there was none.
     fn cancel(&mut self) -> bool {
         let Some(pending) = self.pending.take() else {
             return false;
@@ -156,10 +158,12 @@ struct Pending {
 #[derive(Debug)]
 struct Process {
     is_fenced: bool,
+    /// The process is giving the partition back to the real brokers.
     returns: bool,
 }
 
-/// The logs of the real brokers, and the log of the process.
+/// The change that a takeover makes. Holds the logs of the real brokers, and the log that the
+/// truemirror process serves.
 trait Change: Debug {
     fn new(rng: &mut Rng) -> Self;
     /// Opens the log of the process. False if a takeover cannot begin yet.
@@ -167,11 +171,12 @@ trait Change: Debug {
     /// True if the process can give the partition back.
     fn has_ended(&self) -> bool;
     fn close(&mut self);
-    /// The process is killed.
+    /// Drops the log of the process, because the process was killed.
     fn forget(&mut self);
-    /// A broker catches up with a real leader.
+    /// Lets a broker catch up with a real leader.
     fn copy(&mut self, id: BrokerId, leader: BrokerId);
-    /// A broker fetches from the process. Returns a description of the response, unless it is lost.
+    /// Lets a broker fetch from the process. Returns a description of the response, unless it is
+    /// lost.
     fn fetch(&mut self, id: BrokerId, leader_epoch: LeaderEpoch, rng: &mut Rng) -> Option<String>;
     /// Must be true at every moment.
     fn is_safe(&self) -> bool;
@@ -199,6 +204,7 @@ fn end_of(log: &[i32], epoch: i32) -> Option<(i32, usize)> {
 struct Truncating {
     /// The epochs of the records of each real broker.
     logs: [Vec<i32>; 3],
+    /// The offset to which the logs are truncated.
     cut: usize,
     ours: Option<CutLog>,
 }
@@ -269,7 +275,8 @@ impl Change for Truncating {
     }
 }
 
-/// The log of a real broker. Like Kafka, it accepts a batch at any later offset, and leaves a hole.
+/// The log of a real broker. Like a Kafka follower, it accepts a batch at any later offset, and
+/// skips the offsets in between.
 #[derive(Clone, Debug)]
 struct Replica {
     start: i64,
@@ -296,7 +303,8 @@ impl Replica {
         }
     }
 
-    /// Removed records stay only in a log that has nothing else.
+    /// True if the log is a prefix of the source's. It may have records that the source's retention
+    /// has removed only if it has no later ones.
     fn is_prefix(&self) -> bool {
         let start = self.start;
         let end = self.end();
@@ -305,14 +313,16 @@ impl Replica {
     }
 }
 
-/// A jump to `START` if it is needed, then the batches after it, each as a chunk.
+/// A takeover that extends the logs: it jumps to `START` if that is needed, and then serves the
+/// batches after it, one per Fetch response.
 #[derive(Debug)]
 struct Serving {
     replicas: [Replica; 3],
     ours: Option<ServedLog<Range<i64>>>,
-    /// The end of the last chunk.
+    /// The end offset of the last batch that was added to the served log.
     fed: i64,
-    /// The kills that have left unequal logs: in a jump, and with records.
+    /// How many kills have left the replicas with unequal logs: during a jump, and while records
+    /// were served.
     kills: [u32; 2],
 }
 
@@ -431,12 +441,13 @@ impl Change for Serving {
 struct World<C> {
     rng: Rng,
     controller: Controller,
-    /// Older views, which brokers may still show.
+    /// Recent versions of the partition's metadata. Brokers may still report an older one.
     shown: VecDeque<View>,
     change: C,
     process: Option<Process>,
     /// The number of steps since our last heartbeat.
     steps_without_heartbeat: u32,
+    /// The events so far, for the message of a failed assertion.
     story: Vec<String>,
 }
 
@@ -489,7 +500,7 @@ impl<C: Change> World<C> {
         self.change.is_complete() && has_real_leader && self.controller.view.replicas == REAL
     }
 
-    /// The process looks at the cluster and takes one step.
+    /// Lets the process read the partition's metadata, and take one step.
     fn work(&mut self, with_faults: bool) {
         let is_away = self.steps_without_heartbeat >= SESSION;
         let process = self.process.get_or_insert(Process {
@@ -515,7 +526,7 @@ impl<C: Change> World<C> {
                 process.is_fenced = true;
                 self.controller.fence(US);
                 let is_whole = self.controller.view.isr.len() == 3;
-                // A new registration has to wait for the end of the old session.
+                // truemirror can register as a broker again only after its old session has expired.
                 if !self.change.is_complete() && is_away && is_whole {
                     process.returns = !self.change.begin(LeaderEpoch(self.controller.epoch));
                 }
@@ -571,7 +582,7 @@ impl<C: Change> World<C> {
         }
     }
 
-    /// A real broker fetches from its leader.
+    /// Lets a real broker fetch from its leader.
     fn fetch(&mut self, id: BrokerId) {
         if self.controller.away.contains(&id) || self.controller.leader == Some(id) {
             return;
@@ -650,14 +661,14 @@ impl<C: Change> World<C> {
 }
 
 #[test]
-fn a_truncation_always_returns_the_partition_and_loses_no_earlier_record() {
+fn truncating_as_a_temporary_leader_always_returns_leadership_and_loses_no_earlier_record() {
     for seed in 0..3_000 {
         World::<Truncating>::run(seed, 600);
     }
 }
 
 #[test]
-fn replicas_stay_a_prefix_of_the_source_when_a_takeover_is_killed() {
+fn replicas_stay_a_prefix_of_the_source_when_truemirror_is_killed_while_acting_as_leader() {
     let mut in_jumps = 0;
     let mut with_records = 0;
     for seed in 0..1_500 {

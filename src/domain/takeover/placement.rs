@@ -1,17 +1,19 @@
-//! During a takeover, truemirror is briefly registered as a broker, so the controller could place
-//! new partitions of other topics on it. This file makes that unlikely, recognizes such *stray*
-//! partitions, and chooses real brokers for them. The caller sends the requests.
+//! During a *takeover*, truemirror briefly registers as a broker, to lead a partition and change
+//! its log. Meanwhile the controller could place new partitions of other topics on it. This file
+//! makes that unlikely, recognizes such *stray* partitions, and chooses real brokers for them. The
+//! caller sends the requests.
 //!
 //! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced
-//! brokers of a rack after its unfenced brokers. The first replica is never fenced. Only a cordon
-//! keeps a broker out, but a cordoned broker cannot be added to a partition.
+//! brokers of a rack after its unfenced brokers. The first replica is never fenced. Only a
+//! *cordon*, Kafka's flag against new replicas, excludes a broker entirely. But it also prevents a
+//! reassignment from adding that broker to a partition.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::types::BrokerId;
 
-/// The level of `metadata.version` 4.3-IV0.
+/// The feature level of `metadata.version` 4.3-IV0, the first in which cordons have an effect.
 const CORDONS_FROM: i16 = 30;
 
 /// A registered broker other than truemirror.
@@ -28,30 +30,32 @@ pub fn obeys_cordon(metadata_version: Option<i16>) -> bool {
     metadata_version.is_some_and(|level| level >= CORDONS_FROM)
 }
 
-/// The rack for truemirror, given the racks of the unfenced brokers. In the largest rack, a fenced
-/// broker is picked only after all of them.
+/// Chooses the rack in which truemirror registers, given the racks of the unfenced brokers. The
+/// controller picks a fenced broker only after all unfenced ones of its rack, so truemirror is
+/// least likely to be picked in the largest rack.
 pub fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
     let size = |rack: &Option<Arc<str>>| racks.iter().filter(|other| *other == rack).count();
     racks.iter().min_by_key(|rack| Reverse(size(rack)))?.clone()
 }
 
-/// True if the controller may have placed this partition on truemirror. A takeover puts truemirror
-/// first, and the controller does that only with a broker that was unfenced without a cordon:
-/// `was_open`.
+/// True if the controller, and not a takeover, may have placed this partition on truemirror. A
+/// takeover always makes truemirror the first replica. The controller does that only if truemirror
+/// has been unfenced without a cordon, which `was_open` says.
 pub fn is_stray(own_id: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
     replicas.contains(&own_id) && (was_open || replicas.first() != Some(&own_id))
 }
 
-/// True if a takeover may have added truemirror to these replicas: it is first, and one more than
-/// the topic needs. `fewest` is the smallest number of replicas among the topic's partitions
-/// without truemirror. A real broker also has partitions that do not look like this.
+/// True if a takeover may have added truemirror to these replicas: it is the first, and the
+/// partition has more replicas than the topic needs. `fewest` is the smallest number of replicas
+/// among the topic's partitions without truemirror. This tells truemirror from a real broker with
+/// the same id, which also has partitions that do not look like this.
 pub fn is_added(own_id: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
     replicas.first() == Some(&own_id) && replicas.len() > fewest.unwrap_or(1)
 }
 
-/// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An
-/// unfenced broker is best, then one in a rack with few replicas. `number` spreads partitions over
-/// equal brokers.
+/// Returns the replicas of a stray partition with a real broker in place of truemirror, if one is
+/// free. An unfenced broker is preferred, then one in a rack with few replicas. `number` selects
+/// among equally good brokers, to spread partitions over them.
 pub fn without_us(
     own_id: BrokerId,
     replicas: &[BrokerId],
@@ -107,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn truemirror_joins_the_largest_rack() {
+    fn truemirror_registers_as_a_broker_in_the_largest_rack() {
         for (racks, wanted) in [
             ("", '-'),
             ("---", '-'),
@@ -123,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_takeover_leaves_truemirror_as_an_additional_first_replica() {
+    fn only_an_extra_first_replica_is_recognized_as_truemirror_having_joined_as_a_broker() {
         for (replicas, fewest, wanted) in [
             (ids(&[9, 1, 2, 3]), Some(3), true),
             (ids(&[9, 1]), None, true),
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_replica_counts_as_placed_by_the_controller_only_without_a_cordon() {
+    fn the_controller_can_have_made_truemirror_the_first_replica_only_if_it_was_not_cordoned() {
         for (replicas, was_open, wanted) in [
             (ids(&[1, 2]), true, false),
             (ids(&[1, 9]), false, true),
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_broker_replaces_truemirror_in_an_accidental_assignment() {
+    fn a_real_broker_replaces_truemirror_in_a_partition_that_the_controller_placed_on_it() {
         // (racks of brokers 1, 2 and so on; the fenced broker; replicas; number; new replicas)
         for (racks, fenced, replicas, number, wanted) in [
             ("---", 0, ids(&[1, 9, 2]), 0, ids(&[1, 2, 3])),
@@ -161,7 +165,8 @@ mod tests {
             ("aabb", 0, ids(&[1, 9]), 0, ids(&[1, 3])),
             ("aabb", 0, ids(&[9, 1]), 1, ids(&[1, 4])),
             ("aab", 3, ids(&[1, 9]), 0, ids(&[1, 2])),
-            // The replication factor stays, although the move must wait for the broker.
+            // The only free broker is fenced. It is chosen to keep the replication factor, although
+            // the reassignment must wait for it.
             ("---", 3, ids(&[1, 2, 9]), 0, ids(&[1, 2, 3])),
             ("--", 0, ids(&[2, 1, 9]), 0, ids(&[2, 1])),
         ] {

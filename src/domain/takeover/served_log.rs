@@ -3,10 +3,11 @@
 //! sends them *chunks* of batches that may skip offsets. This file tracks the followers and picks
 //! the response to each Fetch. Chunks are opaque to it.
 //!
-//! A follower accepts any skipped offsets, and empties its log for any later start. So nothing is
-//! served until all followers have fetched at the end offset that was compared with the source (the
-//! *gate*), and then only at offsets to which this log has brought them. All followers receive the
-//! same chunks, so each replica is always a prefix of the longest one.
+//! A follower does not check what it is sent: it accepts any skipped offsets, and empties its log
+//! for any later log start offset. So nothing is served until all followers have fetched at the
+//! expected offset, the log end that was compared with the source beforehand. This condition is the
+//! *gate*. After that, a follower is served only at offsets to which this log has brought it. All
+//! followers receive the same chunks, so each replica is always a prefix of the longest one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// The maximum number of chunks in a log: the one that the followers are appending, and the next.
 const CHUNKS: usize = 2;
 
-/// Why the followers do not get all of a log.
+/// Why the followers do not receive the whole log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Unserved {
     #[error(
@@ -44,7 +45,8 @@ pub enum Unserved {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Served<C> {
     NotLeader,
-    /// The follower must ask for the start of the log, and empty its own log.
+    /// OFFSET_OUT_OF_RANGE, for a jump. The follower then asks for our log start offset, empties
+    /// its own log and restarts there.
     OutOfRange,
     Chunk(C),
     /// The follower does not know this high watermark yet.
@@ -65,17 +67,18 @@ pub enum Demand {
 #[derive(Clone, Copy, Debug)]
 struct Follower {
     has_fetched: bool,
-    /// The end of its log.
+    /// The end of its log, according to its last Fetch request.
     at: i64,
-    /// The end of its log after our last response.
+    /// The end that its log will have once it has applied our last response.
     sent_to: i64,
-    /// The high watermark of our last response.
+    /// The high watermark in our last response to it.
     told: Option<i64>,
-    /// The high watermark of the response before its last request.
+    /// The high watermark that it has certainly received, because it has fetched again since.
     knows: Option<i64>,
 }
 
-/// One jump or one chunk. It takes a follower from the end of the previous stride to `end`.
+/// A *stride* is one jump or one chunk. It takes a follower from the end of the previous stride to
+/// `end`.
 #[derive(Clone, Debug)]
 struct Stride<C> {
     end: i64,
@@ -101,8 +104,8 @@ pub struct ServedLog<C> {
 }
 
 impl<C: Clone> ServedLog<C> {
-    /// A log for chunks after `end`, where the logs of all `replicas` end. `followed` is the
-    /// current epoch of their leader.
+    /// Creates a log for chunks after `end`, where the logs of all `replicas` end. `followed` is
+    /// the current epoch of their leader.
     pub fn new(end: i64, replicas: &[BrokerId], followed: LeaderEpoch) -> Self {
         let follower = Follower {
             has_fetched: false,
@@ -122,7 +125,8 @@ impl<C: Clone> ServedLog<C> {
         }
     }
 
-    /// Makes a new log empty, with its start at `start`.
+    /// Makes the followers empty their logs and restart at the offset `start`. Call it only on a
+    /// new log. No chunks can follow.
     pub fn jump(&mut self, start: i64) {
         self.add(self.high_watermark..start, None);
         self.end_feed();
@@ -160,14 +164,14 @@ impl<C: Clone> ServedLog<C> {
         }
     }
 
-    /// No more chunks come. The followers still get all that the log has.
+    /// Declares that no more chunks will come. The followers still get all that the log has.
     pub const fn end_feed(&mut self) {
         self.is_fed = false;
     }
 
-    /// Starts no further jump or chunk. All followers still receive the strides that one of them
-    /// has received, so that their logs are equal. Fails with this `reason` if the gate is closed,
-    /// or if the jump has not begun.
+    /// Ends the log early: starts no further jump or chunk. All followers still receive the strides
+    /// that one of them has received, so that their logs are equal. Fails with this `reason` if the
+    /// gate is still closed, or if a jump has not been sent to any follower.
     pub fn finish(&mut self, reason: Unserved) {
         let sent_ends = self.followers.values().map(|follower| follower.sent_to);
         let sent_end = sent_ends.max().unwrap_or(self.high_watermark);
@@ -201,7 +205,8 @@ impl<C: Clone> ServedLog<C> {
         self.failure.map(Err).or_else(|| is_done.then_some(Ok(())))
     }
 
-    /// True once all followers have fetched at the compared end. Until then nothing is served.
+    /// True once all followers have fetched at the expected log end offset. Until then nothing is
+    /// served.
     fn is_gate_open(&self) -> bool {
         self.followers.values().all(|follower| follower.has_fetched)
     }
@@ -293,8 +298,9 @@ impl<C: Clone> ServedLog<C> {
         response
     }
 
-    /// The start and the end of the log, for a follower that got `OutOfRange`. Any other follower
-    /// could lose records by a response.
+    /// Returns the offset to report as both the start and the end of the log to a follower that got
+    /// `OutOfRange`. Returns `None` for any other follower, which might delete records because of
+    /// that response.
     pub fn start_for(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<i64> {
         let follower = self.follower(broker, epoch)?;
         let jump = self.strides.front().filter(|first| first.chunk.is_none())?;
@@ -359,7 +365,7 @@ mod tests {
         assert_eq!(log.start_for(TWO, OURS), Some(9_000));
         assert_eq!(log.start_for(TWO, LeaderEpoch(7)), None);
         assert_eq!(log.start_for(ONE, OURS), None);
-        // The request of the first follower has waited.
+        // The first follower's request is still waiting, and is now answered with the jump.
         assert_eq!(log.answer(ONE, request(OURS, 70), false), OutOfRange);
         assert_responses(
             &mut log,
@@ -409,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_with_an_unexpected_epoch_or_offset_gets_no_records() {
+    fn a_follower_fetch_with_an_unexpected_epoch_or_offset_gets_no_records() {
         let elsewhere = |broker, offset| Some(Err(Unserved::Elsewhere { broker, offset }));
         for (broker, epoch, offset, outcome) in [
             // The request is meant for an earlier leader.
@@ -432,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn finishing_early_delivers_only_what_a_follower_has_already_received() {
+    fn ending_the_log_early_sends_the_other_followers_only_what_one_has_already_received() {
         let mut records = fed();
         assert_eq!(fetch(&mut records, ONE, 70), Chunk('a'));
         records.finish(Unserved::Withdrawn);
@@ -471,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn a_served_log_rejects_offsets_below_its_end() {
+    fn the_log_served_to_followers_rejects_new_offsets_below_its_end() {
         let damaged = Some(Err(Unserved::Damaged));
         for (offsets, outcome) in [(501..502, None), (500..502, damaged), (600..600, damaged)] {
             let mut log = fed();

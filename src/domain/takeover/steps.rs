@@ -20,39 +20,43 @@ pub struct ShownReplicas<'a> {
 pub enum Aim {
     /// Lead it, to truncate or extend its log.
     Cut,
-    /// Give it back: its log is changed, something went wrong, or an earlier process left it
-    /// behind.
+    /// Give it back to the real brokers: its log has been changed, something went wrong, or an
+    /// earlier truemirror process left its takeover incomplete.
     Return,
 }
 
 /// What a takeover does next with a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TakeoverStep {
-    /// Make these brokers the replicas. truemirror is the first, and is fenced: Kafka adds no
-    /// cordoned broker, and an unfenced one would lead new partitions.
+    /// Reassign the partition to these brokers, with truemirror as the first. truemirror must be a
+    /// fenced broker at this point. An unfenced one would become the leader of new partitions
+    /// unless it is cordoned, and Kafka does not add a cordoned broker to a partition.
     Assign(Vec<BrokerId>),
-    /// Be unfenced, and cordoned with the same heartbeat where the cluster can.
+    /// Have the controller unfence truemirror. If the cluster supports it, the same heartbeat
+    /// cordons truemirror, so that it gets no new partitions.
     Unfence,
     /// Fetch at the end of the log until the leader adds truemirror to the ISR.
     Follow,
-    /// Let the preferred leader be elected, and wait until all followers have changed their logs.
+    /// Have truemirror elected as the preferred leader, and wait until all followers have changed
+    /// their logs.
     Lead,
     /// Stop serving the partition, then make these brokers the replicas.
     Return(Vec<BrokerId>),
     /// Like `Return`, while truemirror is not in the ISR. The reassignment that adds truemirror may
     /// be pending, and must be cancelled first.
     Cancel(Vec<BrokerId>),
-    /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
-    /// Nothing is lost by this, because truemirror has no record that exists only there.
+    /// Have the controller fence truemirror, so that a real broker leads. This is needed when a
+    /// real broker is out of sync, which blocks a reassignment. Nothing is lost, because truemirror
+    /// has no record that exists only there.
     Fence,
-    /// Elect a real broker, although only truemirror is in sync. Each real broker was in sync when
-    /// truemirror joined, and no record of a client was replicated since then. So each has all
-    /// records that were acknowledged.
+    /// Elect a real broker in an unclean election, because only truemirror is in sync. Each real
+    /// broker was in sync when truemirror joined, and no record of a client was replicated since
+    /// then. So each has all records that were acknowledged.
     Revive,
-    /// The partition belongs to its real brokers.
+    /// Nothing is left to do: only real brokers are replicas of the partition.
     Done,
-    /// truemirror stays in the list of replicas until this broker is in sync again. Kafka changes
-    /// replicas only when all are in sync.
+    /// Wait: truemirror stays in the list of replicas until this broker is in sync again. Kafka
+    /// completes a reassignment only when all remaining replicas are in sync.
     Incomplete(BrokerId),
     /// Stop, and give the partition back.
     GiveUp(AbortReason),
@@ -61,7 +65,7 @@ pub enum TakeoverStep {
 /// Why a takeover stops before the log is changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AbortReason {
-    /// A replica is missing.
+    /// A real replica is not in the ISR.
     #[error("broker {broker} is not in sync")]
     NotInSync {
         /// Its broker.
@@ -84,7 +88,8 @@ pub fn next(own_id: BrokerId, is_fenced: bool, shown: ShownReplicas<'_>, aim: Ai
         .copied();
     let has_real_in_sync = shown.isr.iter().any(|id| *id != own_id);
 
-    // Without a real replica, truemirror would soon be the only one in sync.
+    // A real replica has dropped out of the ISR. If the takeover continued, truemirror could end up
+    // as the only replica in sync.
     if aim == Aim::Cut
         && let Some(broker) = out_of_sync
     {
@@ -112,9 +117,10 @@ pub fn next(own_id: BrokerId, is_fenced: bool, shown: ShownReplicas<'_>, aim: Ai
     }
 }
 
-/// The step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica
-/// (KIP-966), or else for the `last_known` leader. Clients may have written records that only such
-/// a broker has. `None` if the cluster names no broker.
+/// Returns the step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica
+/// (KIP-966), or else for the `last_known` leader. If that is a real broker, truemirror waits too,
+/// because clients may have written records that only this broker has. `None` if the cluster names
+/// no broker.
 pub fn without_isr(
     own_id: BrokerId,
     eligible: &[BrokerId],
@@ -137,7 +143,7 @@ pub fn without_isr(
 mod tests {
     use super::*;
 
-    /// Fenced, replicas, in sync, aim, step.
+    /// (truemirror is fenced, replicas, ISR, aim, expected step)
     type Row = (bool, &'static [i32], &'static [i32], Aim, TakeoverStep);
 
     fn ids(ids: &[i32]) -> Vec<BrokerId> {
@@ -145,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_takeover_step_follows_from_the_replicas_and_the_isr() {
+    fn the_next_step_of_joining_a_partition_as_a_broker_follows_from_its_replicas_and_isr() {
         use Aim::{Cut, Return};
         let out_of_sync = |id| {
             TakeoverStep::GiveUp(AbortReason::NotInSync {
@@ -236,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_election_needs_truemirror_as_the_only_complete_replica() {
+    fn an_unclean_election_is_used_only_if_truemirror_is_the_only_eligible_leader() {
         let waits = Some(TakeoverStep::Incomplete(BrokerId(2)));
         let table: [(&[i32], &[i32], _); 6] = [
             (&[2], &[2], waits.clone()),

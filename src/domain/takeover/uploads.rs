@@ -2,7 +2,7 @@
 //! replica reports.
 //!
 //! A broker truncates only its local segments. If they start after the truncation point, it empties
-//! the log, and the uploaded history becomes unreachable. If the segment with that point is
+//! the log, and the uploaded segments become unreachable. If the segment with that point is
 //! uploaded, its remote copy keeps the removed records, and consumers can read them later.
 
 use thiserror::Error;
@@ -32,7 +32,8 @@ pub enum TruncationBlocker {
 impl Uploads {
     /// Checks that all offsets from `from` on are only local.
     pub fn check_truncation(self, from: i64, tiering: Tiering) -> Result<(), TruncationBlocker> {
-        // A broker deletes a local segment only after its upload.
+        // A broker deletes a local segment only after its upload. So all offsets below the local
+        // segments have been uploaded, whatever the broker reports.
         let proven = if self.local_start > self.log_start {
             self.local_start.saturating_sub(1)
         } else {
@@ -40,7 +41,8 @@ impl Uploads {
         };
         let last_uploaded = self.last_uploaded.max(proven);
 
-        // Only the task that uploads tells a restarted leader of earlier uploads.
+        // A restarted leader learns of earlier uploads only from its upload task, which does not
+        // run if remote copying is disabled. Until then it reports too low an offset.
         let may_be_stale =
             self.last_uploaded < proven || (tiering == Tiering::ReadOnly && self.last_uploaded < 0);
 

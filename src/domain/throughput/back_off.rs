@@ -1,12 +1,14 @@
 //! Slows down catch-up so that the other clients of a destination broker keep their latency. It
-//! sizes and paces the Produce requests of a *lane*, one connection to the broker. Times are passed
-//! in as durations since any fixed moment.
+//! sizes and paces the Produce requests on one connection to the broker. Only the *backlog*, the
+//! records of lagging partitions, is slowed down. Times are passed in as durations since any fixed
+//! moment.
 //!
 //! A *probe* is a request that costs the broker nothing. Its response is late only if the broker's
 //! threads or cores are busy, and then all other clients wait too. Late probes raise a score (the
-//! *strain*), above which the lane sends small requests with pauses between them. While other
-//! producers write to the broker, the lane starts slowly and tolerates fewer late probes. Without
-//! other producers, only our own load makes the probes late, and the lane does not back off.
+//! *strain*). While it is high, the connection backs off: it sends small requests with pauses
+//! between them. While other producers write to the broker, it starts slowly and tolerates fewer
+//! late probes. Without other producers, only our own load makes the probes late, and it does not
+//! back off.
 
 use std::time::Duration;
 
@@ -19,8 +21,8 @@ const REQUEST_BYTES: usize = 1 << 20;
 /// have to queue after them.
 const REQUESTS: usize = 4;
 
-/// The size of a request while the lane backs off. It leaves room for headers: in Kafka's default
-/// heap, requests above 512 KiB cause three times as many pauses for garbage collection.
+/// The size of a request while backing off. It leaves room for headers below 512 KiB: with Kafka's
+/// default heap, larger requests cause three times as many garbage collection pauses.
 const SMALL_REQUEST_BYTES: usize = 480 << 10;
 
 /// A probe is late if it takes longer than twice the round trip plus this time.
@@ -30,26 +32,31 @@ const TOLERANCE: Duration = Duration::from_millis(2);
 const LATE: u32 = 400;
 const MAX_STRAIN: u32 = 4 * LATE;
 
-/// A timely probe lowers the strain. The strain grows if more than 2 % of the probes are late.
+/// The amount by which a timely probe lowers the strain. So the strain grows if more than 2 % of
+/// the probes are late.
 const RELIEF: u32 = LATE / 50;
 
-/// The same while other producers are writing: 0.25 %. A garbage collection pause makes only one
-/// probe late, but delays several of their records.
+/// Replaces `RELIEF` while other producers are writing, so that only 0.25 % of the probes may be
+/// late. This is stricter because a garbage collection pause makes only one probe late, but delays
+/// several of their records.
 const SHARED_RELIEF: u32 = LATE / 400;
 
-/// Timers would make a shorter pause last longer than the request before it.
+/// A shorter pause is not taken. Timers are coarse, and would make it last longer than the request
+/// before it.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
-/// The longest pause. A request that has timed out says nothing about the broker's speed.
+/// The longest pause. Pauses grow with the time of a request, and one that has timed out would
+/// otherwise cause a long pause, although it says nothing about the broker's speed.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
-/// The backlog of a lane, and the strain on its broker.
+/// The backlog in flight on one connection, and the strain on its broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackOff {
-    /// The quickest probe.
+    /// The network round trip, estimated as the time of the quickest probe.
     round_trip: Option<Duration>,
     strain: u32,
     in_flight_bytes: usize,
+    /// The end of the current pause.
     free_at: Duration,
     /// The sum of the pauses that were too short for a timer.
     owed: Duration,
@@ -57,7 +64,7 @@ pub struct BackOff {
 }
 
 impl BackOff {
-    /// True while the lane appends more slowly than it could. A single late probe is not enough.
+    /// True while the connection backs off. A single late probe is not enough for that.
     pub fn is_active(&self) -> bool {
         self.strain > LATE
     }
@@ -67,12 +74,13 @@ impl BackOff {
         self.producers == Producers::Present
     }
 
-    /// Records the time of the first request on a new connection, which may take a different route.
+    /// Restarts the round trip estimate with the time of the first request on a new connection,
+    /// which may take a different route.
     pub fn connected(&mut self, took: Duration) {
         self.round_trip = Some(took);
     }
 
-    /// Notes the time that a probe took.
+    /// Updates the strain with the time that a probe took.
     pub fn probed(&mut self, took: Duration) {
         let round_trip = self.round_trip.map_or(took, |quickest| quickest.min(took));
         self.round_trip = Some(round_trip);
@@ -90,15 +98,15 @@ impl BackOff {
     pub fn beside(&mut self, producers: Producers) {
         match producers {
             Producers::Absent => self.strain = 0,
-            // By the time a probe is late, the producers have already waited. So the lane starts
-            // slowly, and timely probes speed it up.
+            // By the time a probe is late, the other producers have already been delayed. So
+            // catch-up starts slowly, and timely probes speed it up.
             Producers::Present if !self.is_shared() => self.strain = MAX_STRAIN,
             Producers::Present | Producers::Possible => {}
         }
         self.producers = producers;
     }
 
-    /// The bytes of backlog for the next request; 0 if the backlog must wait.
+    /// Returns how many bytes of backlog the next request may carry; 0 if the backlog must wait.
     pub fn request_bytes(&self, now: Duration) -> usize {
         let (requests, bytes) = if self.is_active() {
             (1, SMALL_REQUEST_BYTES)
@@ -106,7 +114,7 @@ impl BackOff {
             (REQUESTS, REQUEST_BYTES)
         };
 
-        // Bytes in transit to a distant broker are no load for it.
+        // Requests to a distant broker may be larger, because bytes in transit are no load for it.
         let distance = self.round_trip.unwrap_or_default().as_millis() / 4;
         let bytes = bytes * (1 + usize::try_from(distance.min(7)).unwrap_or(0));
 
@@ -123,8 +131,8 @@ impl BackOff {
         self.in_flight_bytes = self.in_flight_bytes.saturating_add(bytes);
     }
 
-    /// Notes the end of such a request. Returns the pause that begins now: at most half of the time
-    /// that the broker has worked.
+    /// Records the response to a request with this many bytes of backlog. Returns the pause that
+    /// begins now: at most half of the time that the broker has worked on the request.
     pub fn answered(&mut self, bytes: usize, took: Duration, now: Duration) -> Option<Duration> {
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
         if bytes == 0 || !self.is_active() {
@@ -186,7 +194,8 @@ mod tests {
         assert_eq!(lane.request_bytes(ms(1)), 0);
         assert_eq!(lane.answered(bytes, ms(8), ms(8)), Some(ms(4)));
         assert_eq!(lane.request_bytes(ms(11)), 0);
-        // Requests of partitions that keep up must not starve the backlog.
+        // A request without backlog, from partitions that keep up, causes no pause. Otherwise such
+        // requests would starve the backlog.
         assert_eq!(lane.answered(0, ms(8), ms(11)), None);
         assert_eq!(lane.request_bytes(ms(12)), bytes);
     }
@@ -239,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn short_pauses_accumulate_while_other_producers_are_writing() {
+    fn pauses_too_short_for_a_timer_are_added_up_while_other_producers_are_writing() {
         for (producers, second_pause) in [
             (Producers::Possible, None),
             (Producers::Present, Some(ms(1))),

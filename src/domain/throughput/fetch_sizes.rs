@@ -13,7 +13,7 @@ pub(super) const BYTES_PER_MILLISECOND: usize = 1 << 20;
 /// Bytes in flight from a source nearby.
 const NEARBY_BYTES: usize = 6 << 20;
 
-/// The requests in flight to a source nearby, and to any source.
+/// The number of requests in flight to a nearby source, and the maximum for any source.
 const NEARBY_REQUESTS: usize = 2;
 const MAX_REQUESTS: usize = 32;
 
@@ -29,11 +29,12 @@ pub struct Distance {
     round_trip: Option<Duration>,
     /// The bytes that a connection carries in `TRANSFER`.
     transfer_bytes: usize,
-    /// A broker sends at least a whole batch, even if the request asks for less.
+    /// The size of the largest recent batch. A broker sends at least a whole batch, even if the
+    /// request asks for less.
     batch_bytes: usize,
 }
 
-/// The requests for a backlog.
+/// The Fetch requests with which lagging partitions catch up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requests {
     /// Requests in flight, at least 1.
@@ -43,16 +44,18 @@ pub struct Requests {
 }
 
 impl Distance {
-    /// Notes the time of any request. The shortest time is the round trip.
+    /// Records the time of any request. The shortest time is the round trip.
     pub fn measured(&mut self, took: Duration) {
         self.round_trip = Some(self.round_trip.map_or(took, |shortest| shortest.min(took)));
     }
 
-    /// Notes a response with records, and the size of its largest batch.
+    /// Updates the bandwidth estimate from a response with records. `batch_bytes` is the size of
+    /// its largest batch.
     pub fn answered(&mut self, bytes: usize, batch_bytes: usize, took: Duration) {
         let aim = TRANSFER.saturating_add(self.round_trip.unwrap_or_default());
         let carried = bytes.saturating_mul(millis(aim)) / millis(took).max(1);
-        // A small, quick response says nothing about the bandwidth.
+        // A small, quick response must not lower the estimate, because it did not use all of the
+        // bandwidth.
         if took > aim || carried > self.transfer_bytes {
             self.transfer_bytes = carried;
         }
@@ -60,9 +63,10 @@ impl Distance {
         self.batch_bytes = batch_bytes.max(self.batch_bytes - self.batch_bytes / 8);
     }
 
-    /// The round trip, if it is what limits the throughput with `memory_bytes`. It is not if the
-    /// link has low bandwidth, or if fewer than half of the requests are `in_flight`: the memory is
-    /// then full of records that wait for the destination.
+    /// Returns the round trip if it is the bottleneck, because only `memory_bytes` can be fetched
+    /// per round trip. Returns `None` if the link has low bandwidth. Also returns `None` if fewer
+    /// than half of the possible requests are `in_flight`: the memory is then full of records that
+    /// wait for the destination.
     #[doc(hidden)]
     pub fn limiting_round_trip(
         &self,
@@ -78,8 +82,8 @@ impl Distance {
         (fills_memory && in_flight >= count.div_ceil(2)).then_some(round_trip)
     }
 
-    /// The requests for the backlog of some partitions. Together they ask for at most
-    /// `memory_bytes`.
+    /// Returns the number and size of the requests for this many lagging `partitions`. Together
+    /// they ask for at most `memory_bytes`.
     pub fn requests(&self, partitions: usize, memory_bytes: usize) -> Requests {
         let round_trip = millis(self.round_trip.unwrap_or_default());
         let in_flight = round_trip.saturating_mul(BYTES_PER_MILLISECOND);
@@ -89,7 +93,8 @@ impl Distance {
         let count = (round_trip / 2).clamp(NEARBY_REQUESTS, MAX_REQUESTS);
         let count = count.min(partitions).min(in_flight / least).max(1);
 
-        // A single partition fetches its next response while its last response is appended.
+        // Even a single request gets only half of the bytes, because the next response is fetched
+        // while the last one is still being appended.
         let bytes = (in_flight / count.max(2)).min(self.transfer_bytes);
         Requests {
             count,
@@ -160,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slow_response_makes_requests_smaller() {
+    fn only_a_slow_response_makes_fetch_requests_smaller() {
         let mut distance = Distance::default();
         for (bytes, took, next) in [(MIB, 10, 3 * MIB), (10, 10, 3 * MIB), (3 * MIB, 3_000, MIB)] {
             distance.answered(bytes, 10, Duration::from_millis(took));

@@ -1,7 +1,8 @@
 //! Detects a partition that lags because its source commits transactions faster than the
-//! destination can accept them. Each transaction marker leaves a *hole*, an offset that must be
-//! filled with a control record, so a transaction costs two sequential requests. This file measures
-//! both rates, and words the diagnosis.
+//! destination can accept them. Each transaction marker of the source leaves a *hole*, an offset
+//! without a record to mirror. To keep offsets identical, truemirror writes a control record there.
+//! So a transaction costs two sequential requests: one for its records, and one for the hole. This
+//! file measures both rates, and words the diagnosis.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ pub struct Rates {
 }
 
 impl Rates {
-    /// `None` if the destination keeps up with `holes` in each `time`.
+    /// Returns the rates if the destination is too slow, and `None` if it keeps up. The source
+    /// produces `holes` holes in `time`, and the destination needs `hole_time` for each.
     pub fn if_behind(holes: u64, time: Duration, hole_time: Duration) -> Option<Self> {
         let per_second = |count: u64, time: Duration| {
             let rate = u128::from(count)
@@ -36,8 +38,8 @@ impl Rates {
         })
     }
 
-    /// Converts the rates from holes to transactions, because adjacent markers share a hole:
-    /// `holes` holes have `missing` offsets.
+    /// Converts the rates from holes to transactions. The two differ because adjacent markers form
+    /// one hole. There are `missing` markers for every `holes` holes.
     pub fn per_transaction(self, missing: u64, holes: u64) -> Self {
         Self {
             source: scaled(self.source, missing, holes),
@@ -53,7 +55,9 @@ impl Rates {
         )
     }
 
-    /// `may_overlap` is false if the configuration requires every request to wait for replication.
+    /// Returns the advice for the operator. `may_overlap` says that truemirror may send a request
+    /// before the previous one is replicated. It is false if the configuration requires every
+    /// request to wait for replication.
     pub const fn remedy(method: Method, may_overlap: bool) -> &'static str {
         match method {
             Method::Takeover => {
@@ -72,7 +76,7 @@ impl Rates {
     }
 }
 
-/// Whether the requests of a hole wait for the followers.
+/// Whether the two requests of a hole wait until the followers have replicated them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
     Both,
@@ -82,7 +86,7 @@ pub enum Waits {
 /// The measured speeds of one partition. Times count from any fixed moment.
 #[derive(Clone, Copy, Debug)]
 pub struct HolePace {
-    /// The average of the recent holes, overlapped or not.
+    /// The average time of the recent holes, with or without waits for the followers.
     hole_time: Duration,
     times: HoleTimes,
     sent: Option<(Duration, Waits)>,
@@ -91,11 +95,11 @@ pub struct HolePace {
     source_end: i64,
 }
 
-/// The time in which the growth of the source is being measured.
+/// The period over which the growth of the source is being measured.
 #[derive(Clone, Copy, Debug)]
 struct Window {
     began_at: Duration,
-    /// The end of the source at that time.
+    /// The source's end offset at `began_at`.
     source_end: i64,
 }
 
@@ -123,13 +127,14 @@ impl Default for HolePace {
 }
 
 impl HolePace {
-    /// Records that the control records of a narrow hole are queued for sending.
+    /// Records that the control records for a short hole, such as a transaction marker leaves, are
+    /// queued for sending.
     pub fn sent(&mut self, now: Duration, waits: Waits) {
         self.sent = Some((now, waits));
     }
 
-    /// Records the time of a request that needs no follower. A single slow response has little
-    /// weight.
+    /// Records the time of a request that the leader handles without its followers. A single slow
+    /// response has little weight.
     pub fn leader_responded(&mut self, took: Duration) {
         let limit = self.times.leader_response.saturating_add(HOLE_TIME / 4);
         self.times.leader_response = took.min(limit);
@@ -139,10 +144,12 @@ impl HolePace {
         self.times
     }
 
-    /// Records the response to the control records. True at the end of a window.
+    /// Records that the destination has acknowledged the control records of a hole. Returns true if
+    /// this ends a measurement window.
     pub fn written(&mut self, now: Duration, source_end: i64) -> bool {
         if let Some((sent_at, waits)) = self.sent.take() {
-            // The preceding batch takes just as long.
+            // Only the request for the hole was timed. The request with the records before the hole
+            // takes just as long, so the time is doubled.
             let sample = now.saturating_sub(sent_at).saturating_mul(2);
             self.hole_time = average(self.hole_time, sample);
             if waits == Waits::Both {
@@ -157,7 +164,8 @@ impl HolePace {
         let window = *self.window.get_or_insert(new_window);
         let time = now.saturating_sub(window.began_at);
 
-        // The end of the source can be seconds old, so a window waits for a new end.
+        // `source_end` is read only now and then, and can be seconds old. So a window ends when a
+        // new value has just arrived, or else after twice its length.
         let is_new_end = std::mem::replace(&mut self.source_end, source_end) != source_end;
         let window_length = if is_new_end {
             WINDOW
@@ -173,13 +181,14 @@ impl HolePace {
         is_over
     }
 
-    /// The time for the holes ahead.
+    /// Estimates the time to write the remaining holes, which `fill_range` counts.
     pub fn time_for(&self, fill_range: FillRange) -> Duration {
         self.hole_time
             .saturating_mul(fill_range.holes.try_into().unwrap_or(u32::MAX))
     }
 
-    /// The rates, if the partition is falling behind. Its `lag` contains the holes of `fill_range`.
+    /// Returns the rates if the partition is falling behind. `lag` is its lag in offsets, and
+    /// `fill_range` counts the holes among those.
     pub fn behind(&self, fill_range: FillRange, lag: u64) -> Option<Rates> {
         if self.time_for(fill_range) <= WINDOW {
             return None;
@@ -204,7 +213,7 @@ mod tests {
     use crate::fill::Kind;
 
     #[test]
-    fn rates_are_correct_with_infrequent_source_offsets_and_adjacent_markers() {
+    fn transaction_rates_are_correct_with_rarely_read_source_offsets_and_adjacent_markers() {
         // 600 transactions a second have 6 offsets each. A hole has two markers, and takes 10 ms.
         let mut pace = HolePace::default();
         for step in 0..2_000_u32 {
@@ -230,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn estimates_adapt_to_skipped_replication_waits_but_still_blame_the_followers() {
+    fn skipping_replication_waits_lowers_the_time_estimate_but_followers_stay_the_bottleneck() {
         let mut pace = HolePace::default();
         for (waits, micros) in [(Waits::Both, 5_000), (Waits::Neither, 500)] {
             for _ in 0..500 {

@@ -10,33 +10,36 @@ const BROKER_BATCH: Duration = Duration::from_micros(100);
 /// The facts about a partition that has several small batches queued.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
-    /// More batches follow, so throughput matters more than the delay of these.
+    /// The partition is catching up, so throughput matters more than the delay of these batches.
     pub has_backlog: bool,
     /// The partition's leader at the destination has a request to work on.
     pub is_destination_busy: bool,
-    /// The destination brokers that take batches of the mirror.
+    /// The number of destination brokers that receive batches from the mirror.
     pub brokers: usize,
+    /// The number of workers that join batches.
     pub workers: usize,
-    /// The jobs that run or wait.
+    /// The number of joining jobs that are running or waiting for a worker.
     pub jobs: usize,
     /// The CPU time for joining a batch of this codec.
     pub batch_cost: Duration,
 }
 
-/// True if the partition waits for a worker to join its batches. Otherwise its next batch is sent
-/// as it is.
+/// True if the partition should wait for a worker to join its batches. Otherwise its next batch is
+/// sent as it is.
 pub fn joins(facts: &Facts) -> bool {
     let times =
         |time: Duration, count| time.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
     let workers_are_faster =
         times(facts.batch_cost, facts.brokers) <= times(BROKER_BATCH, facts.workers);
 
-    // Slower workers still help, as long as no broker waits for them.
+    // Joining helps even if the workers are slower than the brokers, as long as a worker is free
+    // and the broker is busy anyway.
     let has_cpu_to_spare = facts.is_destination_busy && facts.jobs < facts.workers;
     (facts.has_backlog && workers_are_faster) || has_cpu_to_spare
 }
 
-/// The CPU time for joining a batch, over the last jobs. Zero before the first job.
+/// The CPU time for joining a batch, as a moving average of the recent jobs. Zero before the first
+/// job.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cost {
     time: Duration,
@@ -46,7 +49,8 @@ pub struct Cost {
 impl Cost {
     /// Adds a job. The earlier jobs lose an eighth of their weight.
     pub fn add(&mut self, time: Duration, batches: usize) {
-        // In 64ths, so that small numbers lose weight too.
+        // Both sums are scaled by 64, so that integer division also takes an eighth off small
+        // numbers.
         let batches = u32::try_from(batches)
             .unwrap_or(u32::MAX)
             .saturating_mul(64);

@@ -5,13 +5,14 @@
 //! truemirror remembers a source offset with its time. When the copy reaches this offset, it has
 //! all records of the source up to this time.
 
-/// The copy has all records that the source had at this time. `T` is a point in time.
+/// Tracks the latest time for which the copy has all records that the source had then. The lag is
+/// the time since. `T` is a point in time.
 ///
-/// Memory: a time, and an offset with another.
+/// It needs constant memory: two times and one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpToDate<T> {
     at: T,
-    /// A last stable offset of the source, and its time.
+    /// A last stable offset of the source that the copy has not reached yet, and when it was read.
     waits_for: Option<(i64, T)>,
 }
 
@@ -24,8 +25,8 @@ impl<T: Copy + Ord> UpToDate<T> {
         }
     }
 
-    /// The current result. The lag since this time is never too short, and too long by at most the
-    /// time between two measurements.
+    /// Returns the latest time for which the copy is known to be complete. The lag since this time
+    /// is never too short, and too long by at most the time between two measurements.
     pub fn at(&self) -> T {
         self.at
     }
@@ -92,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_owner_has_no_time_lag_until_the_copy_reaches_an_observed_end_offset() {
+    fn the_time_lag_is_unknown_until_the_copy_reaches_an_observed_source_end_offset() {
         let mut completeness = Completeness::default();
         for (heard_at, source_end, copy_end, expected) in [
             (1, 100, 40, None),
@@ -107,8 +108,8 @@ mod tests {
 
     #[test]
     fn the_time_lag_is_the_age_of_the_first_missing_record() {
-        // When, the source's last stable offset, the destination's high watermark, and since when
-        // it is not up to date.
+        // (time, the source's last stable offset, the destination's high watermark, expected time
+        // for which the copy is complete)
         let looks = [
             (1, 10, 10, 1),
             // Idle.
@@ -120,7 +121,7 @@ mod tests {
             // The destination stalls: the records from second 5 are missing.
             (6, 50, 39, 4),
             (9, 90, 39, 4),
-            // It has what was there at 5, not yet what was there at 10.
+            // The copy has what the source had at second 5, but not yet what it had at second 10.
             (10, 95, 70, 5),
             (11, 99, 94, 5),
             (12, 99, 95, 10),

@@ -1,6 +1,6 @@
-//! Catch-up can have only `limits.memory` in flight per round trip, so a distant source needs a
-//! higher limit. Given the measured round trip, this file computes that value and words the advice
-//! for the operator.
+//! While a mirror catches up, it can fetch at most `limits.memory` bytes per round trip, so a
+//! distant source needs a higher limit. Given the measured round trip, this file computes that
+//! value and words the advice for the operator.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::memory::BACKLOG_SIXTEENTHS;
 
 const MIB: usize = 1 << 20;
 
-/// A source with a shorter round trip is not distant.
+/// No advice is given for a source with a shorter round trip than this.
 const DISTANT: Duration = Duration::from_millis(10);
 
 /// The needed value is a multiple of this, so that it does not change with each measurement.
@@ -18,16 +18,17 @@ const STEP_BYTES: usize = 32 * MIB;
 /// The advice for a link on which `limits.memory` slows down catch-up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryNeed {
-    /// No backlog reaches this rate: each round trip moves the memory at most once.
+    /// An upper bound of the catch-up rate with the current limit, because the memory is filled at
+    /// most once per round trip.
     pub bytes_per_second: usize,
-    /// The limit and its effect.
+    /// A sentence about the current limit and its effect.
     pub found: String,
-    /// The setting that removes the effect.
+    /// A sentence with the setting that allows full speed.
     pub remedy: String,
 }
 
-/// `None` if a source at `round_trip` needs no more than `limit_bytes`, which the `mirrors` of the
-/// process share evenly.
+/// Returns the advice, or `None` if a source at `round_trip` needs no more than `limit_bytes`. The
+/// `mirrors` of the process share that limit evenly.
 pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> Option<MemoryNeed> {
     let millis = millis(round_trip);
     let mirrors = mirrors.max(1);
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_finding_names_the_limit_and_the_rate() {
+    fn the_memory_advice_names_the_current_limit_and_the_catch_up_rate_it_allows() {
         for (limit_bytes, mirrors, limit, rate) in [
             (48 * MIB, 1, "\"48MiB\"", 409),
             (48 * MIB, 2, "\"48MiB\" for 2 mirrors", 205),

@@ -1,10 +1,11 @@
-//! Finds out whether other producers are writing to the destination, because catch-up backs off
-//! only for their sake. A *look* samples the high watermarks of the non-mirrored partitions that
-//! one broker leads, and a change between two looks reveals a producer. Times are passed in as
-//! durations since any fixed moment.
+//! Finds out whether other producers are writing to the destination. A mirror that catches up slows
+//! down for a busy broker only if there are any. A *look* samples the high watermarks of the
+//! non-mirrored partitions that one broker leads, and a change between two looks reveals a
+//! producer. Times are passed in as durations since any fixed moment.
 //!
-//! A producer at any broker counts for all brokers: it can wait for them as followers, and its
-//! leader replicates their appends.
+//! Load on any broker can delay a producer that writes to another one. That broker may be a
+//! follower that the producer has to wait for, and the producer's leader may have to replicate that
+//! broker's appends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
 
-/// Brokers log each denied permission check.
+/// The permission to describe all topics is checked rarely, because brokers log each denied check.
 const PERMISSION_CHECK_EVERY: Duration = Duration::from_secs(600);
 
 /// Whether there are other producers that a broker's load would affect.
@@ -36,12 +37,13 @@ pub enum Producers {
     Present,
 }
 
-/// The looks at the partitions that one broker leads.
+/// The results of the looks at the partitions that one broker leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Looks {
     /// The sum of their high watermarks at the last look.
     end: Option<i64>,
     found: Producers,
+    /// When the next look is due.
     check_at: Duration,
 }
 
@@ -51,7 +53,8 @@ impl Looks {
         begin(&mut self.check_at, now)
     }
 
-    /// Notes the sum of the high watermarks, and whether it covers all partitions.
+    /// Records the result of a look: the sum of the high watermarks, and whether it covers all
+    /// partitions.
     pub fn ended(&mut self, end: i64, is_complete: bool, now: Duration) {
         let (producers, pause) = match self.end.replace(end) {
             None => (Producers::Possible, SECOND_CHECK_AFTER),
@@ -80,7 +83,8 @@ fn begin(due_at: &mut Duration, now: Duration) -> bool {
 #[derive(Debug, Default)]
 pub struct OtherProducers {
     looks: BTreeMap<BrokerId, Looks>,
-    /// The principal may describe all topics; `None` before the first response.
+    /// Whether truemirror's principal may describe all topics; `None` before the first response.
+    /// Without that permission, producers may be writing to topics that it cannot see.
     sees_all_topics: Option<bool>,
     permission_check_at: Duration,
 }
@@ -109,8 +113,8 @@ impl OtherProducers {
         !sees_all_topics && before != Some(false)
     }
 
-    /// Whether there are other producers that the load of `broker` would affect. `leaders` lead
-    /// partitions that are not mirrored.
+    /// Returns whether there are other producers that the load of `broker` would affect. `leaders`
+    /// are the brokers that lead partitions that are not mirrored.
     pub fn at(&self, broker: BrokerId, leaders: impl IntoIterator<Item = BrokerId>) -> Producers {
         let mut producers = match self.sees_all_topics {
             Some(true) => Producers::Absent,
@@ -160,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_do_not_overlap_and_are_rare_once_a_producer_is_found() {
+    fn checks_for_other_producers_run_one_at_a_time_and_are_rare_once_one_is_found() {
         for (ends, every) in [
             ([7].as_slice(), SECOND_CHECK_AFTER),
             (&[7, 7], CHECK_EVERY),

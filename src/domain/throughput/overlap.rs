@@ -1,6 +1,9 @@
-//! Each transaction marker leaves a *hole* that is filled with a control record, and normally
-//! truemirror waits for the followers both before and after that. In an *overlap* it skips both
-//! waits. That carries a small risk, so this file enables it only while a partition is lagging
+//! Each transaction marker of the source leaves a *hole*, an offset without a record to mirror. To
+//! keep offsets identical, truemirror writes a control record there. Normally it waits for the
+//! destination's followers to replicate the log both before and after that.
+//!
+//! In an *overlap* it skips both waits. That carries a small risk: after leader changes, a request
+//! could land at the wrong offset. So this file enables it only while a partition is lagging
 //! because of those waits.
 
 use std::time::Duration;
@@ -12,19 +15,21 @@ pub const MAX_GAP: Duration = Duration::from_millis(250);
 /// An overlapped request must reach the leader's log within this time, or its connection is reset.
 pub const DEADLINE: Duration = Duration::from_secs(1);
 
-/// A partition that catches up within this time has only had a burst.
+/// An overlap begins only after a partition has lagged for this long. One that catches up sooner
+/// has only had a burst of records.
 const BURST: Duration = Duration::from_millis(500);
 
-/// A partition keeps both waits if they fill its remaining holes within this time.
+/// No overlap begins if a partition can write its remaining holes within this time even with both
+/// waits.
 const SHORT_BACKLOG: Duration = Duration::from_secs(1);
 
-/// The reason to go back to both waits for a while.
+/// The reason to suspend the overlap, and go back to both waits for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setback {
     /// A request was slow or throttled.
     Delay,
-    /// The partition has had to reread its log end, usually after an election. A second election
-    /// often follows soon.
+    /// The partition has had to reread its log end offset from the destination, usually after a
+    /// leader election. A second election often follows soon.
     Resume,
 }
 
@@ -40,20 +45,22 @@ impl Setback {
 /// The measured times of a partition.
 #[derive(Clone, Copy, Debug)]
 pub struct HoleTimes {
-    /// The two requests of a hole, with both waits for the followers.
+    /// The time of the two requests that a hole needs, for the records before it and for its
+    /// control record, with both waits for the followers.
     pub with_waits: Duration,
-    /// One request that the leader handles without its followers.
+    /// The time of one request that the leader handles without its followers.
     pub leader_response: Duration,
 }
 
 impl HoleTimes {
-    /// True if the waits take more than half of the time.
+    /// True if the waits for the followers take more than half of the time of a hole. Without them,
+    /// a hole would take two leader responses.
     pub fn are_followers_the_cause(self) -> bool {
         self.with_waits > self.leader_response.saturating_mul(4)
     }
 }
 
-/// The choice of one partition. Times count from any fixed moment.
+/// Decides for one partition whether to overlap. Times count from any fixed moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OverlapChoice {
     is_on: bool,
@@ -62,8 +69,9 @@ pub struct OverlapChoice {
 }
 
 impl OverlapChoice {
-    /// True if the next hole should be overlapped. `holes` more follow it. An overlap continues
-    /// until the partition has caught up, because ending it costs a check of the log.
+    /// True if the next hole should be written without the waits. `holes` more follow it. Once
+    /// begun, an overlap continues until the partition has caught up, because ending it costs a
+    /// check of the destination's log.
     pub fn at_hole(&mut self, now: Duration, holes: u64, times: HoleTimes) -> bool {
         let behind_for = now.saturating_sub(*self.behind_since.get_or_insert(now));
         let backlog = times

@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-/// The allowed burst. Requests for fewer bytes than fit into this time never wait, and the limit
-/// holds over any much longer period.
+/// The allowed burst. No request waits until the bytes counted so far are more than this time ahead
+/// of the limit. So the limit holds over any much longer period.
 const SLACK: Duration = Duration::from_millis(250);
 
-/// A request is limited to this fraction of a second's bytes, so that no pause is long.
+/// A request carries at most a quarter of the bytes allowed per second, so that no pause is long.
 const REQUESTS_PER_SECOND: usize = 4;
 
 /// A limit of bytes per second, or none.
 ///
-/// The size of a response is not known before it arrives. So a request may go when the time for all
-/// earlier bytes is almost over, and its own bytes are counted afterwards.
+/// The size of a response is not known before it arrives. So a request may be sent once the earlier
+/// bytes are almost within the limit, and its own bytes are counted afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
     bytes_per_second: Option<usize>,
@@ -22,7 +22,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// A pace that has counted nothing yet.
+    /// Creates a limiter that has counted nothing yet.
     pub fn new(bytes_per_second: Option<usize>) -> Self {
         Self {
             bytes_per_second,
@@ -35,7 +35,7 @@ impl Pace {
         self.bytes_per_second
     }
 
-    /// Counts bytes that have moved.
+    /// Counts bytes that have been transferred.
     pub fn count(&mut self, bytes: usize, now: Duration) {
         let Some(limit) = self.bytes_per_second else {
             return;
@@ -47,7 +47,7 @@ impl Pace {
         self.free_at = self.free_at.max(now).saturating_add(time);
     }
 
-    /// The time until the next request may go.
+    /// The time until the next request may be sent.
     pub fn wait(&self, now: Duration) -> Duration {
         self.free_at.saturating_sub(now).saturating_sub(SLACK)
     }

@@ -37,7 +37,7 @@ pub fn application_of(topic: &str) -> Option<Application> {
     is_of_registry(&lowercase).then_some(Application::SchemaRegistry)
 }
 
-/// The rule of `kafka-streams-application-reset.sh`.
+/// Applies the rule by which `kafka-streams-application-reset.sh` recognizes internal topics.
 fn is_of_streams(topic: &str) -> bool {
     const ENDINGS: [&str; 4] = [
         "-changelog",

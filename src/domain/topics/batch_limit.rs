@@ -8,7 +8,7 @@ use crate::side::BySide;
 /// Kafka's default of `max.message.bytes`.
 pub const DEFAULT_BATCH_LIMIT: i64 = 1_048_588;
 
-/// Both limits, if that of the copy is lower than that of the source.
+/// Returns the `max.message.bytes` of both topics, if the destination's is lower than the source's.
 pub fn lower_limit(effective: BySide<&Values>) -> Option<BySide<i64>> {
     let source = max_message_bytes(effective.source)?;
     let destination = max_message_bytes(effective.destination)?;
@@ -18,7 +18,8 @@ pub fn lower_limit(effective: BySide<&Values>) -> Option<BySide<i64>> {
     })
 }
 
-/// The configs of a source whose copy need not accept batches above `limit`.
+/// Returns the source's configs with `max.message.bytes` lowered to `limit`, so that the
+/// destination topic is not required to accept larger batches.
 pub fn capped(mut source: SourceConfigs, limit: i64) -> SourceConfigs {
     if max_message_bytes(&source.effective).is_some_and(|bytes| bytes > limit) {
         source
@@ -38,8 +39,8 @@ pub struct LimitSearch {
 }
 
 impl LimitSearch {
-    /// The topic has the limit `current` anyway, and cannot have `rejected`. `earlier` is the
-    /// result for another topic, or 0.
+    /// Starts a search between the topic's `current` value, which counts as accepted, and a
+    /// `rejected` one. `earlier` is the result for another topic, or 0.
     pub const fn new(current: i64, rejected: i64, earlier: i64) -> Self {
         Self {
             accepted: current,
@@ -52,7 +53,7 @@ impl LimitSearch {
         }
     }
 
-    /// `None` at the end of the search.
+    /// The next value to try; `None` at the end of the search.
     pub fn next_value(&self) -> Option<i64> {
         let middle = self.accepted.midpoint(self.rejected);
         let mut candidates = self.guesses.into_iter().chain([middle]);

@@ -1,10 +1,11 @@
 //! The temporary topic configs for a *bulk fill*. To keep offsets identical in a compacted topic,
-//! truemirror fills its holes with placeholder records (*fillers*), and lets the log cleaner remove
-//! them. The stages need different configs: `Filling` turns compaction off, `Closing` rolls the
-//! segment, and `Cleaning` makes the cleaner run.
+//! truemirror writes placeholder records (*fillers*) at the offsets that compaction has removed on
+//! the source, and lets the log cleaner remove them. The stages need different configs: `Filling`
+//! turns compaction off, `Closing` rolls the segment, and `Cleaning` makes the cleaner run.
 //!
-//! The values to restore are added to the topic's state record before the first change, and removed
-//! after the last. So the record alone shows whether these configs may have truemirror's values.
+//! The original values (`restored` in this file) are added to the topic's record in the state topic
+//! before the first change, and removed after the last. So that state record alone shows whether
+//! these configs may have truemirror's values.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,8 +23,8 @@ const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 const SEGMENT_MS: &str = "segment.ms";
 const DELETE_DELAY: &str = "file.delete.delay.ms";
 
-/// The configs that a stage sets or relies on. A fill of an earlier version has set
-/// `min.compaction.lag.ms` too.
+/// The configs that a stage sets or relies on. No stage sets `min.compaction.lag.ms`, but earlier
+/// versions of truemirror did.
 pub const KEYS: [&str; 5] = [
     POLICY,
     DIRTY_RATIO,
@@ -32,7 +33,8 @@ pub const KEYS: [&str; 5] = [
     DELETE_DELAY,
 ];
 
-/// Why no bulk fill can begin, if the operator has excluded one of the [`KEYS`].
+/// Returns why no bulk fill can begin, if the operator has excluded one of the [`KEYS`] from config
+/// sync.
 pub fn excluded_key(config_exclude: impl Fn(&str) -> bool) -> Option<String> {
     let key = KEYS.into_iter().find(|key| config_exclude(key))?;
     Some(format!(
@@ -46,8 +48,8 @@ const ADDED_KEYS: [&str; 4] = [DIRTY_RATIO, COMPACTION_LAG, SEGMENT_MS, DELETE_D
 /// The `cleanup.policy` override of a compacted topic while it is mirrored.
 const COMPACTED: &str = "compact,delete";
 
-/// With `segment.ms=1` every append of the topic makes a segment. It is in force for at most this
-/// long within [`ROLL_PERIOD`].
+/// `Closing` sets `segment.ms=1`, with which every append to the topic creates a segment. So it may
+/// be in force for at most this long within [`ROLL_PERIOD`].
 const ROLL_LIMIT: Duration = Duration::from_secs(10);
 const ROLL_PERIOD: Duration = Duration::from_secs(60);
 
@@ -56,10 +58,11 @@ const ENABLE: &str = "log.cleaner.enable";
 const THREADS: &str = "log.cleaner.threads";
 const BACKOFF: &str = "log.cleaner.backoff.ms";
 
-/// A cleaner that sleeps longer between its passes would count as stuck.
+/// The highest usable `log.cleaner.backoff.ms`. A cleaner that sleeps longer between its passes
+/// would be mistaken for a stuck one.
 const LONGEST_BACKOFF_MS: i64 = 300_000;
 
-/// The time for which the cleaner keeps every record of a topic with these values in force.
+/// The topic's `min.compaction.lag.ms`: how long the cleaner keeps every record.
 pub fn compaction_lag_ms(in_force: &Values) -> i64 {
     in_force
         .get(COMPACTION_LAG)
@@ -67,12 +70,13 @@ pub fn compaction_lag_ms(in_force: &Values) -> i64 {
         .unwrap_or(0)
 }
 
-/// The values that a stage needs.
+/// The config values that a stage needs.
 pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {
         FillStage::None | FillStage::Prefix => &[],
-        // A compacted topic rejects records without a key. A segment that began near the end of the
-        // fill could be too young to roll.
+        // A compacted topic rejects records without a key, such as fillers. Time-based rolling is
+        // turned off, because a segment that began near the end of the fill could be too young to
+        // roll in `Closing`.
         FillStage::Filling => &[(POLICY, "delete"), (SEGMENT_MS, "9223372036854775807")],
         FillStage::Closing => &[
             (POLICY, COMPACTED),
@@ -107,16 +111,17 @@ pub fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
     })
 }
 
-/// The stage whose configs a topic needs: the earliest stage of its partitions. A stalled partition
-/// must not keep the cleaner off, so it counts as `Cleaning`. Each partition is paired with whether
-/// it has the leaders that it needs.
+/// Returns the stage whose configs a topic needs: the earliest stage of its partitions. Each
+/// partition is paired with whether it has the leaders that it needs. One that makes no progress,
+/// because it lacks them, is paused or has failed, counts as `Cleaning`, so that it does not keep
+/// compaction off.
 pub fn topic_stage<'p>(
     desired: DesiredState,
     partitions: impl IntoIterator<Item = (&'p PartitionValue, bool)>,
 ) -> FillStage {
     let stage_of = |value: &PartitionValue, is_led: bool| match (desired, value.state) {
         _ if !is_led => FillStage::Cleaning,
-        // A stop continues under any desired state.
+        // A partition that is STOPPING continues its fill, even if the topic is paused.
         (_, PartitionState::Stopping) => value.fill_stage,
         (DesiredState::Paused, _) | (_, PartitionState::Failed) => FillStage::Cleaning,
         _ => value.fill_stage,
@@ -130,7 +135,8 @@ pub fn topic_stage<'p>(
         .unwrap_or_default()
 }
 
-/// True if a topic with these values to restore may have the configs of a stage.
+/// True if `restored` has the original values that a bulk fill adds. The topic may then have the
+/// configs of a stage.
 pub fn is_recorded(restored: &[ConfigChange]) -> bool {
     ADDED_KEYS.iter().all(|key| has_key(restored, key))
 }
@@ -141,20 +147,23 @@ fn has_key(restored: &[ConfigChange], key: &str) -> bool {
         .any(|(recorded_key, _)| **recorded_key == *key)
 }
 
-/// Replaces the `cleanup.policy` of a source topic that is being bulk filled with the one it will
-/// have afterward. No mirror replicates the topic before then.
+/// Hides the temporary `cleanup.policy=delete` of a source topic that is itself being bulk filled
+/// by another mirror. Replaces it with the policy that the topic will have afterward. That is the
+/// one that matters, because no mirror replicates the topic before then.
 pub fn undo_filling(in_force: &mut Values, restored: &[ConfigChange]) {
     if is_recorded(restored) && is_in_force(FillStage::Filling, in_force) {
         in_force.insert(POLICY.into(), COMPACTED.into());
     }
 }
 
-/// True for a config that only `sync::configs::bulk_fill` may change now.
+/// True for a config that only `sync::configs::bulk_fill` may change now, because a bulk fill is
+/// using it.
 pub fn is_reserved(restored: &[ConfigChange], key: &str) -> bool {
     KEYS.contains(&key) && is_recorded(restored)
 }
 
-/// Adds the keys of the stages that `restored` lacks, with the values that `value` gives.
+/// Adds the configs that a bulk fill overrides to `restored`, unless they are already there.
+/// `value` gives their original values.
 pub(crate) fn record(restored: &mut Vec<ConfigChange>, value: impl Fn(&str) -> Option<Arc<str>>) {
     for key in ADDED_KEYS {
         if !has_key(restored, key) {
@@ -168,8 +177,8 @@ pub(crate) fn forget(restored: &mut Vec<ConfigChange>) {
     restored.retain(|(key, _)| !ADDED_KEYS.contains(&&**key));
 }
 
-/// Keeps the recorded keys of the stages in `new` values, which may have been computed before a
-/// fill began.
+/// Carries the original values that a bulk fill has added to `old` over to `new`, which may have
+/// been computed before the fill began.
 pub fn keep(old: &[ConfigChange], new: &mut Vec<ConfigChange>) {
     if is_recorded(old) {
         record(new, |key| restored_value(old, key));
@@ -183,11 +192,12 @@ fn restored_value(restored: &[ConfigChange], key: &str) -> Option<Arc<str>> {
     value.clone()
 }
 
-/// The changes that give a topic with these `own` values the configs of a stage. Keys that the
-/// stage does not set get their usual values.
+/// Returns the changes that give a topic the configs of a stage. `own` has the values that are set
+/// on the topic now. Keys that the stage does not set get their usual values.
 ///
-/// Without a stage, all added keys are set: the record forgets them next, and `own` can be
-/// outdated.
+/// When the fill is over, all `ADDED_KEYS` are set even if they seem to be right already. `own` can
+/// be outdated, and there is no second chance, because their original values are removed from the
+/// state record next.
 pub fn changes(stage: FillStage, own: &Values, restored: &[ConfigChange]) -> Vec<ConfigChange> {
     let changes = KEYS.into_iter().filter_map(|key| {
         let of_stage = stage_configs(stage)
@@ -209,7 +219,7 @@ pub fn changes(stage: FillStage, own: &Values, restored: &[ConfigChange]) -> Vec
     changes.collect()
 }
 
-/// Why a broker with these configs would not remove fillers.
+/// Returns why the log cleaner of a broker with these configs would not remove fillers.
 pub fn cleaner_fault(configs: &Values) -> Option<String> {
     let value = |key: &str| configs.get(key).map(|value| &**value);
     let number = |key: &str| value(key).and_then(|value| value.parse::<i64>().ok());
@@ -237,8 +247,8 @@ pub struct RollLimiter {
 }
 
 impl RollLimiter {
-    /// The stage whose configs to set now: `Cleaning` instead of a `Closing` that has used up its
-    /// time.
+    /// Returns the stage whose configs to set now. That is `stage`, except that `Closing` becomes
+    /// `Cleaning` once it has used up its time.
     pub fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
         if self.is_open
             && let Some(last) = self.times.back_mut()
@@ -285,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_gets_the_configs_of_the_earliest_fill_stage_of_its_partitions() {
+    fn while_filling_offset_holes_a_topic_gets_the_configs_of_its_least_advanced_partition() {
         use DesiredState::{Mirroring, Paused, Stopped};
         use FillStage::{Cleaning, Closing, Filling, Prefix};
         use PartitionState::{Failed, LogTruncation as Works, Stopping};
@@ -336,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn configs_that_a_fill_stage_does_not_need_are_restored() {
+    fn configs_that_the_current_stage_of_filling_offset_holes_does_not_need_are_restored() {
         let closing = values(stage_configs(FillStage::Closing));
         let usual = values(&[(POLICY, COMPACTED), (COMPACTION_LAG, "5000")]);
         let back = "min.cleanable.dirty.ratio= min.compaction.lag.ms=5000 segment.ms= \
@@ -368,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn the_values_to_restore_are_recorded_once_and_kept_until_the_fill_ends() {
+    fn original_config_values_are_recorded_once_and_kept_until_offset_holes_are_filled() {
         let mut restored = recorded();
         record(&mut restored, |_| Some("1".into()));
         assert_eq!(restored, recorded());

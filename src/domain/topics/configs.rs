@@ -2,7 +2,8 @@
 //! retry a change that was rejected or had no effect. The caller sends the requests.
 //!
 //! *Held* configs are overrides that truemirror sets while a topic is mirrored, such as unlimited
-//! retention. `stop` (a switch or failover) restores their real values.
+//! retention. `stop` (a switch or failover) restores their real values. A topic's *own* values are
+//! those that are set on the topic itself, and not inherited from the broker.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::topics::desired::{
 /// Retry rejected configs after this time, because the destination's policy may have changed.
 const REFUSED_FOR: Duration = Duration::from_secs(3_600);
 
-/// Also back off after this many accepted changes that had no effect.
+/// After this many accepted changes that had no effect, a config is treated as rejected.
 const TRIES: u32 = 3;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -37,8 +38,8 @@ const AFFECTING_RECORDS: [(&str, &str); 12] = [
     ("retention.ms", "604800000"),
 ];
 
-/// True if the destination's `default` may delete, reject or change other records than `value` does
-/// on the source. An unknown default may.
+/// True if the destination's `default` for a config may treat records differently than the source's
+/// `value` does: delete, reject or change other ones. An unknown default counts as different.
 pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
     kafka_default(key).is_some() && default != Some(value)
 }
@@ -51,8 +52,8 @@ fn kafka_default(key: &str) -> Option<&'static str> {
     Some(default)
 }
 
-/// True if `stop` changes a held config by setting it to `restored`. The broker's default (`None`)
-/// counts as Kafka's default.
+/// True if `stop` changes the behavior of a held config by setting it to `restored`. `None` stands
+/// for the broker's default, which is assumed to be Kafka's default.
 pub fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
     let Some(later) = restored.or_else(|| kafka_default(key)) else {
         return false;
@@ -97,8 +98,8 @@ pub fn differences(
     changes
 }
 
-/// The updated values that `stop` restores for held configs, if they differ from the `known` ones.
-/// Excluded configs keep the known value.
+/// Recomputes from the source the values that `stop` restores for held configs. Returns them only
+/// if they differ from the `known` ones. Excluded configs keep the known value.
 pub fn renewed(
     known: &[ConfigChange],
     source: &OwnValues,
@@ -118,13 +119,15 @@ pub fn renewed(
     (renewed != known).then_some(renewed)
 }
 
-/// The overrides that a mirrored topic still needs. `known` has the recorded values that `stop`
-/// restores; it is empty until the overrides are first applied.
+/// Returns the overrides that a mirrored topic is still missing. `known` has the stored values that
+/// `stop` restores; it is empty until the overrides are first applied.
 ///
-/// If an operator has set `cleanup.policy=delete` on the copy, it stays: a compacted source can
-/// have records without keys, which only such a topic accepts. This does not apply if the policy
-/// was `delete` before the source became compacted. During a bulk fill the policy follows the fill
-/// stage.
+/// If an operator has set `cleanup.policy=delete` on the destination topic, it stays: a compacted
+/// source can have records without keys, which only such a topic accepts. This does not apply if
+/// the policy is just left over from before the source became compacted.
+///
+/// Configs that truemirror is changing temporarily, to fill empty offsets of a compacted topic, are
+/// left out.
 pub fn to_be_held(
     source: &SourceConfigs,
     destination: &SourceConfigs,
@@ -151,7 +154,8 @@ pub fn to_be_held(
     missing
 }
 
-/// True if the held configs need an update: their values are wrong, or the recorded keys differ.
+/// True if the overrides must be applied again: one has a wrong value, or has no stored value to
+/// restore in `known`.
 pub fn is_to_be_held_anew(
     source: &SourceConfigs,
     destination: &SourceConfigs,
@@ -174,14 +178,15 @@ struct FailedChange {
     refused: Option<(String, Duration)>,
 }
 
-/// Recent failed changes by topic and key, so that truemirror does not repeat them in every round.
-/// Times count from any fixed moment.
+/// Recent failed changes by topic and key, so that truemirror does not repeat them in every run of
+/// the sync. Times count from any fixed moment.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger(BTreeMap<(Arc<str>, Arc<str>), FailedChange>);
 
 impl Ledger {
-    /// The differences of a topic to send now. A rejection applies only to the rejected value, so
-    /// an entry is dropped when its key no longer differs or has another value.
+    /// Returns those `differences` of a topic that may be sent now, without the recently rejected
+    /// ones. A rejection applies only to the rejected value, so it is forgotten when its key no
+    /// longer differs or needs another value.
     pub fn due(
         &mut self,
         topic: &Arc<str>,
@@ -216,8 +221,8 @@ impl Ledger {
         is_new
     }
 
-    /// Records an accepted change; true if truemirror now pauses because the changes have no
-    /// effect.
+    /// Records that the destination has accepted a change. If the same change keeps being needed,
+    /// it has no effect, and counts as rejected for `reason`. Returns true when that first happens.
     pub fn taken(
         &mut self,
         topic: &Arc<str>,
@@ -333,7 +338,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_config_override_counts_as_different_only_if_a_stop_changes_its_value() {
+    fn a_config_override_counts_as_different_only_if_a_failover_would_change_its_value() {
         for (key, restored, differs) in [
             ("retention.ms", None, true),
             ("retention.ms", Some("1000"), true),
@@ -416,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn the_values_to_restore_follow_the_source_unless_excluded() {
+    fn config_values_to_restore_at_a_failover_follow_the_source_unless_excluded() {
         let known = [
             wanted("a", Some("1")),
             wanted("b", None),

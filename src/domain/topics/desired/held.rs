@@ -10,7 +10,7 @@ use super::values::{
     max_message_bytes,
 };
 
-/// The condition for a held config.
+/// The condition that the value of a held config must meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeldRule {
     /// Exactly this value.
@@ -44,9 +44,9 @@ impl HeldRule {
     }
 }
 
-/// The overrides that a destination topic needs while it is mirrored. `source` and `destination`
-/// are effective values. Configs that only some broker versions know are overridden if the
-/// destination has them.
+/// Returns the overrides that a destination topic needs while it is mirrored. `source` and
+/// `destination` are the effective configs of both topics. Configs that only some broker versions
+/// know are overridden if the destination has them.
 ///
 /// Retention is off, because truemirror moves the log start offset with DeleteRecords. That request
 /// needs `delete` in `cleanup.policy`: brokers return POLICY_VIOLATION for a topic with only
@@ -81,8 +81,9 @@ pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>,
     held
 }
 
-/// The values that `stop` restores for held configs: the source topic's own value, or `None` for
-/// the broker default. An excluded config gets its value from `before`.
+/// Returns the values that `stop` restores for held configs: the value set on the source topic, or
+/// `None` for the broker default. A config that is excluded from sync gets the value that the
+/// destination had `before` the override.
 pub fn restored_configs(
     source: &SourceConfigs,
     held: &BTreeMap<Arc<str>, HeldRule>,
@@ -100,8 +101,8 @@ pub fn restored_configs(
     restored.collect()
 }
 
-/// The values still to set at the destination, for conditions of `held` that its effective values
-/// do not meet.
+/// Returns the values that must still be set on the destination topic, because its effective
+/// configs do not meet these conditions of `held`.
 pub fn missing_holds(
     held: &BTreeMap<Arc<str>, HeldRule>,
     destination: &Values,
