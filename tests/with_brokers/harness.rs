@@ -22,7 +22,7 @@ const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;
 
 #[tokio::test]
-async fn the_checker_accepts_equal_topics_with_all_codecs_and_unusual_records() {
+async fn the_topic_comparison_helper_accepts_equal_topics_with_all_codecs_and_unusual_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("equal");
     for cluster in [source, destination] {
@@ -96,7 +96,7 @@ async fn null_and_empty_fields_survive_a_round_trip_through_librdkafka() {
 }
 
 #[tokio::test]
-async fn the_checker_finds_every_kind_of_difference() {
+async fn the_topic_comparison_helper_finds_every_kind_of_difference() {
     let (source, destination) = shared_pair().await;
     let base = TestRecord {
         headers: vec![("h".into(), Some(b"1".to_vec())), ("h".into(), None)],
@@ -174,7 +174,7 @@ async fn the_checker_finds_every_kind_of_difference() {
 }
 
 #[tokio::test]
-async fn the_checker_ignores_aborted_records_and_ends_at_the_last_stable_offset() {
+async fn the_topic_comparison_helper_ignores_aborted_records_and_ends_at_the_last_stable_offset() {
     let (source, destination) = shared_pair().await;
     let topic = unique("transactions");
     for cluster in [source, destination] {
@@ -333,7 +333,7 @@ mod long {
     }
 
     #[tokio::test]
-    async fn the_checker_compares_many_records_within_its_deadline() {
+    async fn the_topic_comparison_helper_compares_many_records_within_its_deadline() {
         let (source, _) = shared_pair().await;
         let topic = unique("many");
         source.create_topic(&topic, 4, 1, &[]).await;
@@ -535,7 +535,7 @@ fn is_alive(pid: u32) -> bool {
 }
 
 #[tokio::test]
-async fn the_checker_of_the_fault_report_finds_planted_damage_with_python() {
+async fn the_fault_injection_checker_finds_deliberately_damaged_records_with_python() {
     let (cluster, _) = shared_pair().await;
     let name = unique("planted");
     for topic in ["orders", "payments", "accounts", "invoices"] {

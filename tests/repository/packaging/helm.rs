@@ -190,7 +190,7 @@ fn the_values_in_the_manual_render_a_valid_configuration() {
 }
 
 #[test]
-fn pods_restart_only_for_tables_that_a_reload_ignores() {
+fn pods_restart_only_for_config_changes_that_a_reload_cannot_apply() {
     let pods = |change: &str| {
         let options = ["--show-only", "templates/process.yaml", "--set", change];
         printed(template(ONE, &options))
@@ -253,7 +253,7 @@ fn invalid_helm_values_are_rejected_with_the_name_of_the_value() {
 }
 
 #[test]
-fn a_site_with_takeover_gets_the_address_of_its_pod() {
+fn the_chart_passes_the_pod_ip_to_a_process_that_may_join_the_cluster_as_a_broker() {
     let with =
         |bind: &str| format!("site=east,config.site.east.destination.takeover.bind={bind}:9096");
     let brokers = "networkPolicy.brokers[0].ipBlock.cidr=10.0.0.0/8";

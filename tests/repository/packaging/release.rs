@@ -84,7 +84,7 @@ fn the_chart_starts_the_image_of_its_release() {
 }
 
 #[test]
-fn a_release_is_published_last_with_all_files_of_its_version() {
+fn a_release_stays_a_draft_until_all_files_of_its_version_are_uploaded() {
     let checkout = Checkout::ready_to_publish();
     checkout.succeed("echo old >target/artifacts/truemirror_0.0.1_amd64.deb; release publish");
     let calls = checkout.take_calls();

@@ -135,7 +135,7 @@ fn self_signed(directory: &Path) -> Identity {
 }
 
 #[tokio::test]
-async fn the_listener_responds_over_tls() {
+async fn the_admin_listener_responds_over_tls() {
     let directory = tempfile::tempdir().unwrap();
     let identity = self_signed(directory.path());
     let client_security = Security {

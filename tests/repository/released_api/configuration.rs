@@ -145,7 +145,7 @@ fn a_keytab_is_not_read_as_a_password() {
 }
 
 #[test]
-fn the_released_fingerprint_includes_the_topic_prefix_but_not_the_start() {
+fn the_released_config_fingerprint_covers_the_topic_prefix_but_not_the_start_position() {
     let text = file_with_later_keys();
     let fingerprint = |text: &str| Config::parse("f", text).unwrap().fingerprint();
 

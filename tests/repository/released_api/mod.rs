@@ -32,7 +32,7 @@ mod caller {
 }
 
 #[test]
-fn the_first_difference_is_found() {
+fn first_difference_returns_the_index_at_which_two_lists_diverge() {
     for (source, destination, at) in [
         (vec![1, 2, 3], vec![1, 2, 3], None),
         (vec![1, 2, 3], vec![1, 9, 3], Some(1)),
@@ -46,7 +46,7 @@ fn the_first_difference_is_found() {
 const CALLER: &str = include_str!("caller.rs.in");
 
 #[test]
-fn the_root_exports_no_new_name() {
+fn the_crate_root_exports_no_name_beyond_the_released_api() {
     let name = Regex::new(r"(\w+|\*)[,;}]").unwrap();
     let exports = files("src/api", ".rs")
         .into_iter()
@@ -69,7 +69,7 @@ fn is_frozen(module: &str, name: &str) -> bool {
 }
 
 #[test]
-fn a_new_method_of_a_released_type_is_hidden() {
+fn methods_added_to_a_released_type_are_marked_doc_hidden() {
     let block = Regex::new(r"(?ms)^impl(?:<[^\n]*?>)? (\w+)\S* \{$.*?^\}").unwrap();
     let method = Regex::new(r"(?m)^(.*)\n    pub (?:async |const )?fn (\w+)").unwrap();
     let call = Regex::new(r"= <(\w+)::(?:\w+::)*(\w+)[^=]*?>::(\w+)").unwrap();

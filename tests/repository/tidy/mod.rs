@@ -36,7 +36,7 @@ fn sources() -> Vec<(String, String)> {
 }
 
 #[test]
-fn domain_wire_and_the_rules_of_readiness_are_pure() {
+fn the_domain_wire_and_readiness_rule_modules_have_no_side_effects() {
     let requests = Regex::new(REQUESTS).unwrap();
 
     let mut faults = Vec::new();

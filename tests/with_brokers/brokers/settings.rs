@@ -39,7 +39,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn check_fails_if_a_repair_would_need_topic_deletion_and_it_is_disabled() {
+    async fn check_fails_if_diverged_topics_are_to_be_recreated_but_topic_deletion_is_disabled() {
         let (source, _) = shared_pair().await;
         let options = ClusterOptions::new("no-deletion").with("delete.topic.enable", "false");
         let destination = KafkaCluster::start(options).await;

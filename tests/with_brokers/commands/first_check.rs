@@ -10,7 +10,7 @@ use crate::support::process::free_port;
 use crate::support::security::{PASSWORD, secret_file};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_check_reports_each_problem_once_and_ends_with_the_next_step() {
+async fn the_check_command_reports_each_setup_problem_once_and_prints_the_next_command() {
     let pair = login_pair().await;
     let name = unique("first-check");
     pair.source.create_topic(&name, 1, 1, &[]).await;

@@ -66,7 +66,7 @@ async fn import_reports_unsupported_settings_and_existing_destination_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pair_does_not_mirror_back_the_prefixed_topics_of_mirrormaker() {
+async fn two_way_mirroring_does_not_copy_back_the_prefixed_topics_of_mirrormaker() {
     let (eu, us) = shared_pair().await;
     let topic = unique("mm2-old-copy");
     let old_copy = format!("eu.{topic}");
@@ -153,7 +153,7 @@ async fn connector_configs_in_any_format_are_merged_into_one_mirror() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn import_keeps_a_flows_alias_and_start_offset_and_turns_two_flows_into_a_pair() {
+async fn import_keeps_a_flows_alias_and_start_offset_and_pairs_two_opposite_flows() {
     let file = include_str!("../../data/imports/both-directions.properties").to_owned()
         + "eu->us.source.cluster.alias = lyon\nus->eu.source.cluster.alias = ohio\n\
            eu.consumer.auto.offset.reset = latest\neu->us.topics = .*mm2-two-flows\n";
@@ -214,7 +214,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn mm2_properties_and_jks_stores_lead_to_a_mirror_that_passes_a_drill() {
+    async fn a_mirror_imported_from_mm2_properties_and_jks_stores_passes_a_failover_drill() {
         let test_ca = TestCa::new("first-day");
         let directory = test_ca.directory();
         let path = |name: &str| directory.join(name).display().to_string();

@@ -41,7 +41,7 @@ async fn init(arguments: &str) -> Run {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn init_of_a_pair_says_what_repairs_delete_and_ends_with_the_next_commands() {
+async fn init_for_both_directions_says_that_diverged_topics_are_deleted_and_what_to_run_next() {
     let run = init("--pair eu,us").await;
     assert_eq!(run.code, Some(0), "{}", run.printed);
 
@@ -95,7 +95,7 @@ async fn init_of_a_pair_says_what_repairs_delete_and_ends_with_the_next_commands
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_one_way_config_deletes_nothing_and_its_reverse_keeps_records_out_of_the_log() {
+async fn one_way_init_disables_topic_deletion_and_the_reversed_config_logs_no_record_contents() {
     let (_, us) = shared_pair().await;
     let run = init(&format!(
         "--destination-controllers {} --destination-takeover bind=127.0.0.1:{}",

@@ -11,7 +11,7 @@ use crate::support::settings::Settings;
 use crate::support::steps::{produce, start, wait_config, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_topic_gets_the_default_retention_of_the_source() {
+async fn a_topic_gets_the_sources_default_retention_when_its_mirroring_is_stopped() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

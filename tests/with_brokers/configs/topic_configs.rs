@@ -222,7 +222,7 @@ fn refused_value(topic: &str, value: &'static str) -> Action {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_config_rejected_during_a_stop_does_not_cause_later_changes_to_be_reverted() {
+async fn a_config_rejected_when_mirroring_stops_does_not_cause_later_changes_to_be_reverted() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

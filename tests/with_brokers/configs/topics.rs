@@ -255,7 +255,7 @@ fn of(topic: &str) -> ConfigOf {
 }
 
 #[tokio::test]
-async fn a_topic_is_created_with_the_sources_configs_and_gets_overrides_on_request() {
+async fn a_topic_is_created_with_the_sources_configs_and_then_gets_the_overrides_for_mirroring() {
     let (source, destination) = shared_pair().await;
     let topic = unique("created");
     let other = unique("created-not");
@@ -336,7 +336,7 @@ async fn an_excluded_config_is_not_copied_when_the_topic_is_created() {
 }
 
 #[tokio::test]
-async fn an_existing_topic_is_unchanged_until_its_config_overrides_are_requested() {
+async fn an_existing_topic_keeps_its_configs_until_the_overrides_for_mirroring_are_requested() {
     let (source, destination) = shared_pair().await;
     let topic = unique("existing");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -373,7 +373,7 @@ async fn an_existing_topic_is_unchanged_until_its_config_overrides_are_requested
 }
 
 #[tokio::test]
-async fn a_non_coordinator_also_notices_a_change_of_the_sources_tombstone_retention() {
+async fn a_process_that_coordinates_no_mirror_notices_a_new_delete_retention_ms_on_the_source() {
     let (source, destination) = shared_pair().await;
     let [changed, same] = ["kept-changed", "kept-same"].map(unique);
     let own = [
@@ -507,7 +507,7 @@ async fn patterns_match_whole_names_and_internal_topics_are_never_mirrored() {
 }
 
 #[tokio::test]
-async fn deleted_or_recreated_source_topics_are_dropped_but_losing_the_last_one_fails() {
+async fn deleted_or_recreated_source_topics_are_unmirrored_but_the_last_one_is_marked_failed() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("lost");
     let names = ["deleted", "recreated", "last"].map(|name| format!("{prefix}-{name}"));
@@ -758,7 +758,7 @@ async fn check_reports_topics_that_cannot_be_mirrored_and_identical_clusters() {
 }
 
 #[tokio::test]
-async fn check_reports_the_offsets_to_fill_when_a_source_log_starts_above_0() {
+async fn check_reports_how_many_offsets_need_padding_when_a_source_log_starts_above_0() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("begins");
     let trimmed = format!("{prefix}-trimmed");

@@ -79,13 +79,13 @@ async fn assert_holes_are_not_divergence(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn holes_from_earlier_compaction_on_the_source_are_not_divergence() {
+async fn offsets_compacted_away_only_on_the_source_do_not_count_as_divergence() {
     let (old, new) = shared_pair().await;
     assert_holes_are_not_divergence(old, new, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn holes_from_earlier_compaction_on_the_destination_are_not_divergence() {
+async fn offsets_compacted_away_only_on_the_destination_do_not_count_as_divergence() {
     let (old, new) = shared_pair().await;
     assert_holes_are_not_divergence(old, new, new).await;
 }

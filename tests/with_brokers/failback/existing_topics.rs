@@ -14,7 +14,7 @@ use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, end_of, produce, start, stop_with_control_record, trim};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failback_continues_a_log_that_starts_after_the_stops_control_record() {
+async fn failback_continues_a_log_that_starts_after_the_marker_written_when_mirroring_stopped() {
     let (old, new) = shared_pair().await;
     let topic = unique("expired");
     old.create_topic(&topic, 1, 1, &[]).await;
@@ -33,7 +33,7 @@ async fn failback_continues_a_log_that_starts_after_the_stops_control_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_mirror_does_not_delete_a_stopped_topic_until_an_operator_starts_it() {
+async fn a_topic_that_one_mirror_made_writable_is_not_deleted_by_another_until_start_is_run() {
     let (source, destination) = shared_pair().await;
     let topic = unique("promoted");
     source.create_topic(&topic, 1, 1, &[]).await;

@@ -117,7 +117,7 @@ async fn wait_for_words(daemon: &mut Daemon, words: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failing_over_instead_of_repairing_keeps_the_records_written_to_the_standby() {
+async fn failing_over_to_a_diverged_standby_keeps_the_records_that_clients_wrote_to_it() {
     let mut pair = Pair::start("wrong-way", &[]).await;
     let copy = ids(pair.b, &pair.topic).await;
 
@@ -138,7 +138,7 @@ async fn failing_over_instead_of_repairing_keeps_the_records_written_to_the_stan
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_sends_only_rescued_records_that_are_no_longer_in_their_topic() {
+async fn replay_resends_backed_up_records_only_if_they_are_no_longer_in_their_topic() {
     for expired in [0, 4] {
         let mut pair = Pair::start("rescued-early", &[]).await;
         produce(pair.b, &pair.topic, 0, &records(2, 10)).await;
@@ -168,7 +168,7 @@ async fn replay_sends_only_rescued_records_that_are_no_longer_in_their_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failover_approves_one_repair_but_not_the_removal_of_later_records() {
+async fn a_failover_authorizes_removing_the_unmirrored_records_but_not_ones_written_later() {
     let mut pair = Pair::start("permit", &[]).await;
     pair.cut_off_a().await;
     produce(pair.a, &pair.topic, 0, &records(2, 5)).await;
@@ -202,7 +202,7 @@ async fn a_failover_approves_one_repair_but_not_the_removal_of_later_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_missing_old_records_blocks_a_switch_and_keeps_the_other_log_intact() {
+async fn a_switchover_is_blocked_while_a_group_needs_old_records_that_the_standby_lacks() {
     let mut pair = Pair::start("late-standby", &[]).await;
     let topic = pair.topic.clone();
     let group = unique("billing");
@@ -245,7 +245,7 @@ async fn a_standby_missing_old_records_blocks_a_switch_and_keeps_the_other_log_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_expire_before_they_are_rescued_are_reported_as_lost() {
+async fn unmirrored_records_that_expire_before_they_are_backed_up_are_reported_as_lost() {
     let mut pair = Pair::start("expired", &[]).await;
     pair.cut_off_a().await;
     produce(pair.a, &pair.topic, 0, &records(2, 10)).await;
@@ -298,7 +298,7 @@ async fn status_never_suggests_deleting_partitions_or_topics_that_were_not_mirro
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_bytes_is_raised_after_a_switch_while_fillers_inflate_the_copy() {
+async fn retention_bytes_is_raised_after_a_switchover_while_padding_records_inflate_the_copy() {
     const LIMIT: &str = "20000";
     let mut pair = Pair::start("oversized", &[("retention.bytes", LIMIT)]).await;
     let topic = pair.topic.clone();
@@ -413,7 +413,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_rescue_before_approval_stops_at_its_size_limit_and_the_repair_saves_the_rest() {
+    async fn the_backup_of_diverged_records_is_limited_in_size_until_their_removal_is_approved() {
         let mut pair = Pair::start("rescue-limit", &[]).await;
         let half_megabytes = vec![TestRecord::new("k", &"v".repeat(500_000)); 100];
         for _ in 0..22 {

@@ -68,7 +68,7 @@ pub(crate) async fn wait_status(daemon: &mut Daemon, words: &str) -> String {
 pub(crate) const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
+async fn opposite_failovers_at_both_sites_keep_both_logs_until_the_operator_chooses_one() {
     let (a, b) = shared_pair().await;
     let topic = unique("conflict");
     a.create_topic(&topic, 1, 1, &[]).await;
@@ -132,7 +132,7 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_to_the_standby_does_not_reverse_the_direction_of_an_empty_topic() {
+async fn a_write_to_the_standby_does_not_reverse_the_mirroring_direction_of_an_empty_topic() {
     let (a, b) = shared_pair().await;
     let busy = unique("busy");
     let empty = unique("empty");
@@ -162,7 +162,7 @@ async fn a_write_to_the_standby_does_not_reverse_the_direction_of_an_empty_topic
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pair_automatically_mirrors_each_stopped_topic_in_the_other_direction() {
+async fn the_reverse_mirror_automatically_starts_each_topic_that_the_forward_mirror_has_stopped() {
     let (a, b) = shared_pair().await;
     let topic = unique("turns");
     let twin = unique("twin");

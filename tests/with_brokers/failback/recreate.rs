@@ -102,7 +102,7 @@ async fn wait_restored(cluster: &KafkaCluster, topic: &str, retention_ms: &str) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recreating_a_topic_under_load_removes_a_foreign_record_and_resumes_mirroring() {
+async fn recreating_a_topic_under_load_removes_another_producers_record_and_resumes_mirroring() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -454,7 +454,7 @@ async fn a_topic_that_could_not_be_mirrored_from_scratch_is_not_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_whose_log_starts_above_0_is_recreated_with_the_earlier_offsets_filled() {
+async fn a_topic_whose_log_starts_above_0_is_recreated_with_the_earlier_offsets_padded() {
     let (source, destination) = shared_pair().await;
     let topic = unique("begins");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -593,7 +593,7 @@ async fn failback_with_recreate_logs_what_it_deletes_and_mirrors_the_new_records
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failback_after_a_lossless_stop_continues_at_the_end_of_the_log() {
+async fn failback_after_a_lossless_failover_continues_at_the_end_of_the_log() {
     let (a, b) = shared_pair().await;
     let topic = unique("topic-planned");
     a.create_topic(&topic, 1, 1, &[]).await;

@@ -59,7 +59,7 @@ pub(super) async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_deleted_before_every_later_step_is_allowed() {
+async fn nothing_is_deleted_before_all_steps_of_recreating_a_diverged_topic_are_permitted() {
     let lent = acls::guarded_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -173,7 +173,7 @@ async fn a_topic_that_could_not_be_recreated_with_its_replication_factor_is_kept
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
+async fn start_and_resume_ask_for_confirmation_before_deleting_a_topic_with_python() {
     let (source, destination) = shared_pair().await;
     let topic = unique("announced");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -327,7 +327,7 @@ fn refuse_large_batches(frame: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_small_records_are_rescued_where_a_policy_limits_batches() {
+async fn many_small_diverged_records_are_backed_up_although_a_topic_policy_limits_batch_size() {
     const CREATE_TOPICS: i16 = 19;
     const COUNT: usize = 15_000;
     let lent = proxied_pair().await;

@@ -136,7 +136,7 @@ async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_works_with_the_documented_acls_and_clears_the_action_from_status() {
+async fn resending_backed_up_records_works_with_the_documented_acls_and_clears_the_status_notice() {
     let lent = acls::guarded_pair().await;
     // Only the active cluster requires authentication.
     let (active, standby) = (lent.destination, lent.source);
@@ -252,7 +252,7 @@ async fn replay_works_with_the_documented_acls_and_clears_the_action_from_status
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_record_is_replayed_once_despite_a_rejection_a_kill_and_a_concurrent_replay() {
+async fn each_backed_up_record_is_resent_once_despite_a_rejection_a_kill_and_a_concurrent_run() {
     let lent = proxied_pair().await;
     let (active, standby) = (lent.source, lent.destination);
     let topic = unique("replay");
@@ -316,7 +316,7 @@ async fn each_record_is_replayed_once_despite_a_rejection_a_kill_and_a_concurren
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_keeps_the_newer_value_of_a_key_or_reports_the_concurrent_write() {
+async fn resending_backed_up_records_keeps_a_keys_newer_value_or_reports_the_concurrent_write() {
     let lent = proxied_pair().await;
     let (old, active) = (lent.source, lent.destination);
     let topic = unique("replay");
@@ -460,7 +460,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn records_lost_in_a_failover_during_a_replay_must_be_replayed_before_the_rest() {
+    async fn records_lost_in_a_failover_while_a_backup_is_being_resent_must_be_resent_before_the_rest() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -510,7 +510,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_offset_of_a_failover_is_still_known_after_a_switch_back() {
+    async fn keys_updated_since_a_failover_are_not_resent_from_a_backup_even_after_a_switch_back() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -553,7 +553,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn replayed_records_that_are_lost_in_another_failover_are_replayed_again() {
+    async fn resent_records_that_are_lost_in_another_failover_are_resent_again() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -579,7 +579,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_switch_during_a_replay_fails_it_and_leaves_the_records_to_be_replayed() {
+    async fn resending_backed_up_records_fails_if_a_switchover_intervenes_and_stays_pending() {
         let lent = proxied_pair().await;
         let (old, new) = (lent.source, lent.destination);
 
@@ -618,7 +618,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn replay_resumes_after_a_switch_of_a_prefixed_topic_if_the_operator_confirms() {
+    async fn resending_a_backup_resumes_after_a_switchover_of_a_prefixed_topic_once_confirmed() {
         let lent = proxied_pair().await;
         let (old, new) = (lent.source, lent.destination);
         let topic = unique("replay");

@@ -158,7 +158,7 @@ async fn an_aborted_transaction_on_the_old_source_is_not_divergence() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_topic_diverges_once_the_source_uses_the_offset_of_the_stop_marker() {
+async fn a_remirrored_topic_diverges_once_the_source_writes_at_the_offset_of_the_copys_marker() {
     let (a, b) = shared_pair().await;
     // In a compacted topic, a missing record must not be mistaken for a compacted one.
     let topic = unique("behind-stop");
@@ -181,7 +181,7 @@ async fn a_restarted_topic_diverges_once_the_source_uses_the_offset_of_the_stop_
 /// The new source removes some or all of the offsets at which the old source has records of its
 /// own.
 #[tokio::test(flavor = "multi_thread")]
-async fn only_records_that_were_never_copied_are_rescued_after_retention() {
+async fn failback_backs_up_only_unmirrored_records_even_after_retention_on_the_new_source() {
     let (a, b) = shared_pair().await;
     for new_start in [12, 30] {
         let topic = unique("late-way-back");

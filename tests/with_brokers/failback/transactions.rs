@@ -61,7 +61,7 @@ async fn repaired(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repair_starts_automatically_when_an_open_transaction_ends() {
+async fn a_diverged_topic_is_recreated_automatically_once_its_open_transaction_ends() {
     let (source, destination) = shared_pair().await;
     let topic = diverged(source, destination).await;
     let producer = undecided(destination, &topic).await;
@@ -78,7 +78,7 @@ async fn a_repair_starts_automatically_when_an_open_transaction_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repair_waits_for_the_marker_of_a_transaction_without_records() {
+async fn recreating_a_diverged_topic_waits_for_the_marker_of_a_transaction_without_records() {
     let (source, destination) = shared_pair().await;
     let topic = diverged(source, destination).await;
     let before = topic_id(destination, &topic).await;

@@ -30,7 +30,7 @@ async fn left(cluster: &KafkaCluster, canary: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drill_measures_a_failover_and_cleans_up_after_an_interrupted_drill() {
+async fn a_failover_drill_measures_rpo_and_rto_and_cleans_up_after_an_interrupted_drill() {
     let (source, destination) = shared_pair().await;
     let topic = unique("beside-drill");
     let mirror = unique("drill");

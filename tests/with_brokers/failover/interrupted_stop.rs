@@ -25,7 +25,7 @@ enum Interruption {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_stop_still_copies_the_records_after_an_open_transaction() {
+async fn an_interrupted_failover_still_copies_the_records_after_an_open_transaction() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

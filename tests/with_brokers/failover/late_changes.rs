@@ -27,7 +27,7 @@ async fn forecast_of(daemon: &mut Daemon, records: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_copies_new_partitions_topics_and_configs_even_after_a_kill() {
+async fn stopping_a_mirror_first_copies_new_partitions_topics_and_configs_even_after_a_kill() {
     let (source, destination) = shared_pair().await;
     let [old, new] = ["minute-old", "minute-new"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
@@ -149,7 +149,7 @@ async fn the_dry_run_counts_differing_records_even_if_the_end_offsets_are_equal(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_on_unselected_keep_mirroring_resumes_after_a_mistyped_pattern_is_fixed() {
+async fn mirroring_resumes_after_a_mistyped_topic_pattern_is_fixed_if_on_unselected_is_keep() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-typo");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -185,7 +185,7 @@ async fn with_on_unselected_keep_mirroring_resumes_after_a_mistyped_pattern_is_f
 /// A failback is a chain of mirrors too: its source is a copy whose original configs may not have
 /// been restored yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chained_mirror_gets_the_original_configs_and_not_the_overrides() {
+async fn a_copy_of_a_copy_gets_the_original_topic_configs_and_not_the_mirroring_overrides() {
     let (first, middle) = shared_pair().await;
     let lent = crate::support::pairs::proxied_pair().await;
     let last = lent.destination;

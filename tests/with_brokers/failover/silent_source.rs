@@ -78,7 +78,7 @@ async fn an_unreachable_source_is_detected_before_the_next_metadata_refresh() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_copies_from_a_source_that_just_returned_and_counts_the_missing_records() {
+async fn a_failover_copies_from_a_source_that_just_returned_and_counts_the_missing_records() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

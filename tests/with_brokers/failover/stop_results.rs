@@ -43,7 +43,7 @@ async fn status(daemon: &mut Daemon) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_waits_for_a_recently_reachable_source_and_reports_the_missing_records() {
+async fn a_failover_waits_for_a_recently_reachable_source_and_reports_the_missing_records() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -140,7 +140,7 @@ async fn a_stop_waits_for_a_recently_reachable_source_and_reports_the_missing_re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_daemon_rejects_a_switch_when_not_ready_and_max_loss_rejects_a_stop() {
+async fn a_switchover_is_rejected_when_not_ready_and_a_failover_when_it_would_exceed_max_loss() {
     let (source, destination) = shared_pair().await;
     let topic = unique("guarded");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -189,7 +189,7 @@ async fn the_daemon_rejects_a_switch_when_not_ready_and_max_loss_rejects_a_stop(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_warns_about_connect_and_flink_clients_that_keep_offsets_outside_kafka() {
+async fn a_failover_warns_about_connect_and_flink_clients_that_keep_offsets_outside_kafka() {
     let (source, destination) = shared_pair().await;
     let topic = unique("lines");
     let sink_group = format!("connect-{topic}");

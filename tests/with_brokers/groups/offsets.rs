@@ -234,7 +234,7 @@ async fn restarts_never_move_a_synced_offset_backwards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_syncs_offsets_one_last_time_and_then_leaves_them_alone() {
+async fn stopping_a_mirror_syncs_consumer_offsets_one_last_time_and_then_leaves_them_alone() {
     let (source, destination) = shared_pair().await;
     let one = unique("last-round-one");
     let two = unique("last-round-two");
@@ -301,7 +301,7 @@ async fn share_group_offsets_are_synced_with_the_share_group_apis() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_downtime_a_source_reset_is_synced_but_a_moved_group_keeps_its_offset() {
+async fn after_downtime_offset_resets_are_synced_but_commits_made_on_the_destination_are_kept() {
     let (source, destination) = shared_pair().await;
     let topic = unique("down");
     let groups = ["quiet", "busy", "moved"].map(|name| format!("{topic}-{name}"));

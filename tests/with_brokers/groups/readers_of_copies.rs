@@ -96,7 +96,7 @@ async fn wait_round(source: &KafkaCluster, destination: &KafkaCluster, topic: &s
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_on_a_copy_are_synced_to_the_original_unless_the_group_runs_there() {
+async fn offsets_committed_on_a_copy_are_synced_back_to_the_source_unless_the_group_runs_there() {
     let (a, b) = shared_pair().await;
     let mut sites = Sites::start(a, b, "").await;
     let topic = sites.topic.clone();

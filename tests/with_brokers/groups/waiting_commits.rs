@@ -123,7 +123,7 @@ impl Billing {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_and_log_start_wait_for_the_applications_output_even_in_a_failover() {
+async fn input_offsets_and_log_start_are_not_synced_until_the_applications_output_is_mirrored() {
     let mut billing = Billing::start("held", "interval = '200ms'\nmax_wait = '1h'").await;
 
     let other = billing.write_held_invoices().await;
@@ -161,7 +161,7 @@ async fn offsets_and_log_start_wait_for_the_applications_output_even_in_a_failov
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_lags_beyond_max_wait_is_reported_until_it_catches_up() {
+async fn an_output_topic_that_delays_offset_sync_beyond_max_wait_is_reported_until_it_catches_up() {
     let mut billing = Billing::start("overdue", "interval = '200ms'\nmax_wait = '1s'").await;
     let invoices = billing.invoices.clone();
 
@@ -189,7 +189,7 @@ async fn a_topic_that_lags_beyond_max_wait_is_reported_until_it_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_syncs_the_final_offset_and_the_log_start_offset() {
+async fn a_switchover_syncs_the_final_consumer_offset_and_the_log_start_offset() {
     let mut billing = Billing::start("switched", "interval = '200ms'\nmax_wait = '1h'").await;
     billing.commit(40).await;
     trim(billing.source, &billing.orders, 40).await;

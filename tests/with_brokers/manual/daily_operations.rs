@@ -11,7 +11,7 @@ mod long {
     use crate::support::steps::{arrives, end_of, produce};
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_topic_is_deleted_restored_and_recreated_as_the_page_shows() {
+    async fn a_topic_is_deleted_restored_and_recreated_as_the_guide_shows() {
         let pair = &mut SecuredPair::start().await;
         Box::pin(set_up(pair)).await;
         let SecuredPair {

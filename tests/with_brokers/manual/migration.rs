@@ -233,7 +233,7 @@ impl Migration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_teams_move_in_three_waves_and_truemirror_leaves_no_trace() {
+async fn three_teams_migrate_to_a_new_cluster_one_by_one_and_truemirror_leaves_no_trace() {
     let mut migration = Box::pin(Migration::start()).await;
     let mut page = Page::read(PAGE);
     migration.set_up(&mut page).await;
@@ -278,7 +278,7 @@ mod long {
     use crate::support::steps::produce;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn three_teams_move_with_a_pair() {
+    async fn three_teams_migrate_to_a_new_cluster_with_mirrors_configured_in_both_directions() {
         let mut migration = Box::pin(Migration::start()).await;
         let mut page = Page::read(PAGE);
         migration.produce_up_to(usize::MAX);
@@ -329,7 +329,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_printed_steps_bring_late_records_to_the_new_cluster() {
+    async fn the_steps_that_status_prints_recover_records_written_to_the_old_cluster_after_migration() {
         let mut migration = Box::pin(Migration::start()).await;
         migration.set_up(&mut Page::read(PAGE)).await;
         for application in &mut migration.applications {

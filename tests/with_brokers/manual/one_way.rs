@@ -115,7 +115,7 @@ async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failback_rescues_records_and_the_original_direction_then_resumes() {
+async fn failback_backs_up_unmirrored_records_and_the_original_direction_then_resumes() {
     Box::pin(fail_over_and_fail_back(&proxied_pair().await, |file| file)).await;
 }
 
@@ -151,7 +151,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_pair_with_two_config_files_switches_over_and_back() {
+    async fn two_opposite_mirrors_in_separate_config_files_switch_over_and_back() {
         let lent = proxied_pair().await;
         let (east, west) = (lent.source, lent.destination);
         let FirstDirection {

@@ -31,7 +31,7 @@ pub(super) fn is_same(shown: &str, real: &str) -> bool {
 }
 
 #[test]
-fn only_times_and_marked_omissions_may_differ() {
+fn real_output_may_differ_from_the_manual_only_in_times_and_marked_omissions() {
     for (shown, real, expected) in [
         ("done  0.2 s", "done 12.5 s", true),
         ("at 2026-12-31T00:55:44Z", "at 2027-01-01T09:00:00Z", true),

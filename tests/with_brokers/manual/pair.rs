@@ -12,7 +12,7 @@ use crate::support::producer::records;
 use crate::support::steps::{arrives, end_of, produce, wait_config};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pair_guide_and_runbook_work_and_show_the_real_output() {
+async fn the_active_standby_guide_and_the_runbook_work_and_show_the_real_output() {
     let pair = &mut SecuredPair::start().await;
 
     Box::pin(set_up(pair)).await;

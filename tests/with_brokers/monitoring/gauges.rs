@@ -46,7 +46,7 @@ async fn wait_for(daemon: &mut Daemon, wanted: &[Series<'_>]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_and_status_show_group_members_state_partitions_and_desired_states() {
+async fn metrics_and_status_show_the_processes_the_state_topic_partitions_and_desired_states() {
     let (source, destination) = shared_pair().await;
     let topic = unique("watched");
     source.create_topic(&topic, 2, 1, &[]).await;

@@ -75,7 +75,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_active_sites_page_shows_the_standbys_partitions_offsets_and_link() {
+async fn the_active_sites_page_shows_the_standbys_partitions_and_offsets_and_links_to_its_page() {
     let (source, destination) = shared_pair().await;
     let topic = unique("pair-page");
     source.create_topic(&topic, 2, 1, &[]).await;

@@ -146,7 +146,7 @@ async fn two_processes_share_partitions_take_over_from_each_other_and_forward_co
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_frozen_during_a_stop_appends_nothing_when_it_resumes() {
+async fn a_process_frozen_while_mirroring_is_being_stopped_appends_nothing_when_it_resumes() {
     let (source, destination) = shared_pair().await;
     let topic = unique("zombie");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;

@@ -82,7 +82,7 @@ async fn a_bandwidth_limit_is_reported_starves_no_partition_and_is_lifted_by_a_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn catching_up_detects_other_producers_on_the_destination_broker() {
+async fn copying_a_backlog_detects_other_producers_on_the_destination_broker() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -108,7 +108,7 @@ async fn catching_up_detects_other_producers_on_the_destination_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_comparison_after_a_restart_reads_little_of_the_source() {
+async fn comparing_both_logs_after_a_restart_reads_little_of_the_source() {
     const BACKLOG_BYTES: usize = 2_000 * 800;
     let lent = proxied_pair().await;
     let source = lent.source;

@@ -457,7 +457,7 @@ async fn wait_mirroring(daemon: &mut Daemon, topic: &str, partitions: i32) {
 // ---- Foreign writers
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_write_during_mirroring_fails_only_its_partition() {
+async fn another_producers_write_to_the_destination_fails_only_its_partition() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
@@ -505,7 +505,7 @@ async fn a_foreign_write_during_mirroring_fails_only_its_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_write_to_an_idle_partition_is_detected_at_the_next_append() {
+async fn another_producers_write_to_an_idle_destination_partition_is_detected_at_the_next_append() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic-idle");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -535,7 +535,7 @@ async fn a_foreign_write_to_an_idle_partition_is_detected_at_the_next_append() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_record_while_truemirror_is_down_fails_its_partition_at_the_restart() {
+async fn a_write_to_the_destination_while_truemirror_is_down_fails_its_partition_at_the_restart() {
     let (source, destination) = shared_pair().await;
     let topic = unique("foreign-down");
     source.create_topic(&topic, 3, 1, &[]).await;
@@ -798,7 +798,7 @@ fn dated(seed: u64, count: usize) -> Vec<TestRecord> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destination_topic_with_the_same_records_in_other_batches_is_continued() {
+async fn mirroring_continues_on_a_destination_topic_with_the_same_records_in_different_batches() {
     let (source, destination) = shared_pair().await;
     let topic = unique("adopted");
     for cluster in [source, destination] {

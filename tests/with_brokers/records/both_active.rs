@@ -41,7 +41,7 @@ async fn mirror(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_command_selects_the_copy_of_a_copy() {
+async fn no_command_mirrors_a_prefixed_copy_back_to_its_origin_when_both_clusters_are_active() {
     let (a, b) = shared_pair().await;
     let topic = unique("both-active");
     for cluster in [a, b] {

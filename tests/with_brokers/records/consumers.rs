@@ -149,7 +149,7 @@ fn offset_for_time(consumer: &BaseConsumer, topic: &str, time: i64) -> Option<i6
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_librdkafka_consumer_can_seek_to_filled_offsets_and_look_up_timestamps() {
+async fn a_librdkafka_consumer_can_seek_to_offsets_without_records_and_look_up_timestamps() {
     let (source, destination) = shared_pair().await;
     let topic = unique("seeks");
     hard_topic(source, &topic).await;

@@ -113,7 +113,7 @@ async fn mirroring_waits_while_the_source_log_start_is_below_the_destinations() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_foreign_write_is_identified_even_if_late_batches_land_after_it() {
+async fn another_producers_write_is_identified_even_if_delayed_mirror_batches_land_after_it() {
     let (source, destination) = shared_pair().await;
     // (late batches, records in each batch, new records at the source)
     let cases = [(1, 1, 1), (5, 1_100, 6_000)];
@@ -396,7 +396,7 @@ async fn old_records_survive_the_destinations_retention_and_the_log_start_is_kep
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn missing_offsets_at_the_log_end_are_filled_only_once_a_later_batch_arrives() {
+async fn missing_offsets_at_the_source_log_end_are_padded_only_once_a_later_batch_arrives() {
     let lent = pair().await;
     let topic = unique("trailing");
     lent.source.create_topic(&topic, 1, 1, &[]).await;

@@ -90,7 +90,7 @@ async fn records_offsets_and_acls_use_the_topic_prefix_and_it_cannot_be_changed(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_start_warns_about_skipping_groups_and_failback_keeps_older_records() {
+async fn starting_mid_log_warns_that_groups_may_skip_records_and_failback_keeps_older_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("late");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -164,7 +164,7 @@ async fn a_recreated_copy_reuses_its_start_offset_until_the_start_setting_change
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_start_skips_no_new_topic_and_no_record_after_a_wrong_timestamp() {
+async fn starting_at_a_timestamp_skips_no_new_topic_and_no_record_after_an_out_of_order_timestamp() {
     let (source, destination) = shared_pair().await;
     let stem = unique("late-whole");
     let [idle, masked, later] = ["idle", "masked", "later"].map(|name| format!("{stem}-{name}"));

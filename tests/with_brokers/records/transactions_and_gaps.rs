@@ -212,7 +212,7 @@ async fn of_interleaved_transactions_only_the_committed_records_are_mirrored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn markers_and_aborted_records_count_as_filled_offsets_not_as_gaps() {
+async fn metrics_count_markers_and_aborted_records_as_padded_offsets_and_not_as_lost_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -436,7 +436,7 @@ async fn the_log_start_offset_is_synced_without_traffic_and_across_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_deleted_before_they_were_mirrored_are_logged_and_their_offsets_filled() {
+async fn records_deleted_before_they_were_mirrored_are_logged_and_their_offsets_padded() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -489,7 +489,7 @@ async fn expired_records_fail_the_partition_if_on_gap_is_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_that_expired_in_a_new_partition_before_its_first_copy_are_a_gap() {
+async fn records_that_expired_in_a_new_partition_before_its_first_copy_count_as_lost() {
     let (source, destination) = shared_pair().await;
     let topic = unique("gap-added");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -536,7 +536,7 @@ async fn records_that_expired_in_a_new_partition_before_its_first_copy_are_a_gap
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_start_offset_above_prefix_limit_fails_before_anything_is_written() {
+async fn a_log_start_offset_above_the_padding_limit_fails_before_anything_is_written() {
     let (source, destination) = shared_pair().await;
     let topic = unique("prefix-limit");
     let day = [("retention.ms", "86400000")];
@@ -677,7 +677,7 @@ async fn an_open_transaction_is_reported_with_the_command_that_aborts_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_drops_an_open_transaction_and_keeps_the_records_of_other_producers() {
+async fn stopping_a_mirror_drops_an_open_transaction_and_keeps_the_records_of_other_producers() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;

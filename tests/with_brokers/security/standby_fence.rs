@@ -45,7 +45,7 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_source() {
+async fn the_standby_denies_writes_and_a_failover_removes_all_deny_acls_without_the_source() {
     let lent = guarded_pair().await;
     let active = lent.source;
     let standby = lent.destination;
@@ -74,7 +74,7 @@ async fn the_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_sourc
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_manual_failover_by_the_runbook_lifts_the_fence_and_stops_mirroring() {
+async fn a_manual_failover_by_the_runbook_removes_the_deny_acl_and_stops_mirroring() {
     let lent = guarded_pair().await;
     let active = lent.source;
     let standby = lent.destination;

@@ -432,7 +432,7 @@ async fn a_topic_selected_by_two_mirrors_is_mirrored_by_only_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn start_may_be_issued_before_a_recreated_source_topic_has_been_seen() {
+async fn the_start_command_works_before_the_daemon_has_seen_that_the_source_topic_was_recreated() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

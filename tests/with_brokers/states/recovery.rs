@@ -381,7 +381,7 @@ async fn a_recreated_destination_topic_is_mirrored_from_the_beginning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_topics_stay_failed_if_the_source_has_lost_them_at_once() {
+async fn all_topics_stay_failed_and_keep_their_copies_if_the_source_loses_them_all_at_once() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
     let deleted = format!("{prefix}-deleted");
@@ -1029,7 +1029,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_stop_without_permission_to_write_markers_completes_after_a_wait_and_warns() {
+    async fn stopping_a_mirror_without_permission_to_write_markers_completes_after_a_wait_and_warns() {
         let (source, _) = shared_pair().await;
         // The broker itself also loses the permission to talk to its controller. The long session
         // keeps it from being fenced.

@@ -125,7 +125,7 @@ async fn a_command_is_neither_confirmed_nor_applied_before_its_state_record_is_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unwritable_state_topic_is_reported_and_move_states_migrates_it() {
+async fn an_unwritable_state_topic_is_reported_and_the_move_states_command_migrates_it() {
     let (source, destination) = shared_pair().await;
     let copied = unique("moved");
     let stopped = unique("moved-stopped");

@@ -30,7 +30,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn deleted_excluded_and_finished_topics_are_no_longer_mirrored_after_an_upgrade() {
+    async fn deleted_excluded_and_fully_migrated_topics_are_no_longer_mirrored_after_an_upgrade() {
         let program = released_program().await;
         let (source, destination) = shared_pair().await;
         let names = ["lasting", "deleted", "excluded", "finished"].map(unique);

@@ -22,7 +22,7 @@ use crate::support::status::{check_time_limit, wait_mirrored};
 use crate::support::steps::start;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn states_load_within_seconds_and_are_never_reported_as_unknown_meanwhile() {
+async fn partition_states_load_within_seconds_and_are_never_reported_as_unknown_meanwhile() {
     const RECORDS: usize = 200_000;
     const OF_TOPIC: usize = 1_000;
     let (source, destination) = shared_pair().await;

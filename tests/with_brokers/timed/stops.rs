@@ -16,7 +16,7 @@ use crate::support::status::{check_time_limit, partitions, scaled};
 use crate::support::steps::{all_ends, produce, restart, stop_and_time};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
+async fn stopping_a_mirror_under_load_is_quick_with_a_live_source_and_with_a_dead_one() {
     let width: i32 = scaled(40, 200);
     let lent = proxied_pair().await;
     let source = lent.source;

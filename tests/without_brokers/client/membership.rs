@@ -422,7 +422,7 @@ async fn heartbeats_keep_their_interval_and_each_error_leads_back_into_the_group
 }
 
 #[tokio::test]
-async fn the_lease_survives_a_long_rebalance_but_not_an_unresponsive_coordinator() {
+async fn a_members_lease_survives_a_long_rebalance_but_not_an_unresponsive_group_coordinator() {
     let member = Member::start(&[]).await;
     member.settled(1).await;
     member.fake().rebalancing = true;

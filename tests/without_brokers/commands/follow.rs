@@ -125,7 +125,7 @@ async fn wait_for_calls(directory: &Path, wanted: &[&str]) {
 }
 
 #[tokio::test]
-async fn only_a_newer_generation_triggers_the_command_even_after_a_restart() {
+async fn the_hook_command_runs_only_for_newer_reports_of_the_active_cluster_even_after_a_restart() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = temporary.path();
     let (east, west) = (Site::start("east").await, Site::start("west").await);

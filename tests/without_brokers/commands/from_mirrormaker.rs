@@ -397,7 +397,7 @@ async fn connectors_are_merged_unless_that_would_lose_a_setting() {
 }
 
 #[tokio::test]
-async fn importing_as_a_pair_reports_the_ignored_settings() {
+async fn importing_as_an_active_standby_pair_reports_the_ignored_settings() {
     let pair = ["--pair", "eu,us"];
     let two_ways = format!("{DEDICATED}us->eu.enabled = true\nus->eu.topics = returns");
     expect(&[&two_ways], &pair, Nowhere, "run init again").await;

@@ -53,7 +53,7 @@ fn commands(daemon: &Daemon) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_command_is_logged_once_under_its_typed_name_however_often_it_retries() {
+async fn a_command_is_logged_once_under_the_name_the_user_typed_however_often_it_retries() {
     let mut daemon = start("");
     daemon.wait_logged(&["started", "site=\"us\""]).await;
 
@@ -189,7 +189,7 @@ async fn strings_from_a_caller_are_truncated_and_escaped_in_the_log() {
 }
 
 #[tokio::test]
-async fn replay_writes_its_own_audit_line_only_if_no_process_is_reachable() {
+async fn the_replay_command_prints_its_own_audit_line_only_if_no_daemon_is_reachable() {
     let mut daemon = start("");
     daemon.wait_logged(&["listener ready"]).await;
     let file = daemon.config_file();

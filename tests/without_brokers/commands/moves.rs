@@ -95,7 +95,7 @@ async fn the_failover_summary_is_short_and_suggests_a_switch_unless_the_source_i
 }
 
 #[tokio::test]
-async fn a_stuck_failover_reports_its_cause_once_and_suggests_abandon_source() {
+async fn a_stuck_failover_reports_its_cause_once_and_suggests_the_abandon_source_flag() {
     let mut listeners = Listeners::default();
     let (server, _) = site(&mut listeners, json!({}), many_topics("STOPPING", None)).await;
 
@@ -147,7 +147,7 @@ async fn a_repeated_failover_does_not_report_success_until_the_topics_are_writab
 }
 
 #[tokio::test]
-async fn abandon_source_does_not_promise_to_copy_the_last_records() {
+async fn a_failover_that_abandons_the_source_does_not_promise_to_copy_the_last_records() {
     let mut listeners = Listeners::default();
     let topics = many_topics("MIRRORING", None);
     let (server, _) = site(&mut listeners, json!({ "answers": true }), topics).await;

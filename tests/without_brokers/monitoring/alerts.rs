@@ -522,7 +522,7 @@ fn every_alert_has_a_severity_a_description_and_a_runbook_entry() {
 }
 
 #[tokio::test]
-async fn a_daemon_without_clusters_reports_unloaded_state_and_growing_contact_ages() {
+async fn a_daemon_that_reaches_no_cluster_reports_unloaded_state_and_growing_time_since_contact() {
     let nowhere = || format!("127.0.0.1:{}", process::free_port());
     let mut daemon = Daemon::start(&config(&nowhere(), &nowhere(), &["t"], ""));
     let first = parse(&daemon.metrics().await.unwrap());

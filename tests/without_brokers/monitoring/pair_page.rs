@@ -124,7 +124,7 @@ async fn both_sites_show_the_active_direction_and_not_the_idle_mirror() {
 }
 
 #[tokio::test]
-async fn an_unknown_offset_age_is_not_green_and_points_to_the_standbys_host() {
+async fn an_unknown_consumer_offset_sync_delay_is_not_green_and_points_to_the_standbys_host() {
     let mut site = Site::healthy("eu");
     site.copying["commit_age_seconds"] = Value::Null;
 

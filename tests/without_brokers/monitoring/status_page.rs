@@ -213,7 +213,7 @@ async fn html_in_names_and_reasons_is_escaped() {
 }
 
 #[tokio::test]
-async fn a_repair_blocked_by_a_missing_permission_gets_no_advice_to_delete_the_topic() {
+async fn a_diverged_topic_blocked_by_a_missing_permission_gets_no_advice_to_delete_it() {
     let mut status = healthy(1);
     let failed = &mut status.mirrors[0].partitions[0];
     failed.state = PartitionState::Failed;
@@ -231,7 +231,7 @@ async fn a_repair_blocked_by_a_missing_permission_gets_no_advice_to_delete_the_t
 }
 
 #[tokio::test]
-async fn slow_offset_filling_shows_a_remedy_and_fast_filling_shows_its_progress() {
+async fn slow_padding_of_empty_offsets_shows_a_remedy_and_fast_padding_shows_its_progress() {
     let mut status = healthy(30);
     for one in &mut status.mirrors[0].partitions {
         let (state, reason) = match &*one.topic {

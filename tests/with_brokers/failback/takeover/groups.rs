@@ -18,7 +18,7 @@ use crate::support::settings::Settings;
 use crate::support::steps::{arrives, produce, stop_and_time, wait_in};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_beyond_a_truncation_point_are_moved_back() {
+async fn consumer_offsets_beyond_a_truncation_point_are_moved_back() {
     let (source, _) = shared_pair().await;
     let lent = three_sources().await;
     let old = lent.source;

@@ -130,7 +130,7 @@ async fn truncate_three_partitions(brokers: &KafkaCluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_truncates_all_replicas_and_keeps_the_replica_assignment() {
+async fn joining_as_a_broker_truncates_all_replicas_and_keeps_the_replica_assignment() {
     let lent = three_sources().await;
     truncate_three_partitions(lent.source).await;
     let text = truncating(lent.destination, lent.source, &["none"]);
@@ -235,7 +235,7 @@ async fn pausing_a_topic_before_its_truncation_keeps_the_records() {
 /// Retention has deleted records during a long outage: on the new source beyond the last common
 /// offset, or on the old source up to its end.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_failback_rescues_all_remaining_records_that_were_never_copied() {
+async fn a_failback_after_retention_backs_up_all_remaining_records_that_were_never_mirrored() {
     let (new, _) = shared_pair().await;
     let lent = three_sources().await;
     let old = lent.source;

@@ -8,7 +8,7 @@ use crate::eventually;
 use crate::support::producer::{Producer, ProducerOptions};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_reproduces_high_start_offsets_and_compaction_holes() {
+async fn joining_as_a_broker_reproduces_high_start_offsets_and_compacted_offset_ranges() {
     let lent = plain_pair().await;
     let events = unique("old-events");
     let changelog = unique("old-changelog");
@@ -29,7 +29,7 @@ async fn a_takeover_reproduces_high_start_offsets_and_compaction_holes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_skips_offsets_that_expired_during_an_outage() {
+async fn joining_as_a_broker_skips_offsets_that_expired_during_an_outage() {
     let lent = plain_pair().await;
     let topic = unique("old-gap");
     let log = OldLog::starting_at(5_000_000_000);
@@ -45,7 +45,7 @@ async fn a_takeover_skips_offsets_that_expired_during_an_outage() {
 /// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an
 /// empty batch.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_leaves_the_offsets_of_markers_and_aborted_records_empty() {
+async fn joining_as_a_broker_leaves_the_offsets_of_markers_and_aborted_records_empty() {
     let lent = plain_pair().await;
     let source = lent.source;
     let destination = lent.destination;

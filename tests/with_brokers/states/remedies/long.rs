@@ -85,7 +85,7 @@ async fn a_source_that_lost_its_log_is_mirrored_again() {
 }
 
 #[tokio::test]
-async fn logs_without_a_common_offset_are_mirrored_again() {
+async fn a_copy_that_shares_no_offset_with_its_source_is_mirrored_again_from_scratch() {
     let pair @ (source, destination) = shared_pair().await;
     let topic = filled(source, &[]).await;
     trim(source, &topic, 8).await;
@@ -123,7 +123,7 @@ async fn an_open_transaction_on_the_destination_is_aborted_and_the_topic_mirrore
 }
 
 #[tokio::test]
-async fn enabling_recreate_repairs_a_diverged_topic_once_its_blocker_is_removed() {
+async fn the_recreate_policy_fixes_a_diverged_topic_once_the_padding_limit_no_longer_blocks_it() {
     let extra = "[mirror.fill]\nprefix_limit = 3\n[mirror.policy]\non_divergence = \"fail\"";
     let mut case = Case::healthy(shared_pair().await, extra).await;
     trim(case.destination, &case.topic, 6).await;
@@ -176,7 +176,7 @@ async fn gap() -> Case {
 }
 
 #[tokio::test]
-async fn on_gap_fill_recovers_a_partition_with_expired_records() {
+async fn setting_on_gap_to_fill_recovers_a_partition_whose_records_expired_before_mirroring() {
     let mut case = gap().await;
     case.set("mirror.policy.on_gap", "fill").await;
     case.recovers().await;
@@ -208,7 +208,7 @@ async fn missed_deletions() -> Case {
 }
 
 #[tokio::test]
-async fn on_gap_fill_recovers_a_partition_that_may_have_missed_tombstones() {
+async fn setting_on_gap_to_fill_recovers_a_partition_that_may_have_missed_tombstones() {
     let mut case = missed_deletions().await;
     case.set("mirror.policy.on_gap", "fill").await;
     case.recovers().await;
@@ -220,7 +220,7 @@ async fn mirroring_again_recovers_a_partition_that_may_have_missed_tombstones() 
 }
 
 #[tokio::test]
-async fn raising_prefix_limit_recovers_a_log_with_a_high_start_offset() {
+async fn raising_the_padding_limit_recovers_a_log_with_a_high_start_offset() {
     let pair @ (source, _) = shared_pair().await;
     let topic = filled(source, &[]).await;
     trim(source, &topic, 4).await;

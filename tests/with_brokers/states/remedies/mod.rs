@@ -71,7 +71,7 @@ fn every_failure_reason_in_the_manual_has_a_test() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_deleted_and_recovered_at_once_is_mirrored_again() {
+async fn a_diverged_copy_is_mirrored_again_if_recover_is_run_right_after_deleting_it() {
     let (source, destination) = shared_pair().await;
     let topic = unique("recovered-at-once");
     for cluster in [source, destination] {
@@ -124,7 +124,7 @@ async fn a_redeployed_mirror_leaves_the_stopped_topics_of_a_deleted_one_alone() 
 }
 
 #[tokio::test]
-async fn an_unresponsive_source_makes_lag_unknown_and_a_destination_blocks_no_shutdown() {
+async fn an_unresponsive_source_makes_lag_unknown_and_an_unresponsive_destination_allows_shutdown() {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;

@@ -101,7 +101,7 @@ async fn assert_rescued(brokers: &KafkaCluster, topic: &str, values: &[String]) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_during_a_takeover_leave_all_partitions_writable_and_lose_no_record() {
+async fn kills_while_joined_as_a_broker_leave_all_partitions_writable_and_lose_no_record() {
     let lent = three_sources().await;
     let source = lent.destination;
     let brokers = lent.source;

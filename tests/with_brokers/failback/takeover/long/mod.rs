@@ -65,7 +65,7 @@ async fn hold_at(
 
 /// Brokers convert the name to upper case, and find a leader only by that name.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_works_with_a_lower_case_inter_broker_listener_name() {
+async fn joining_as_a_broker_works_with_a_lower_case_inter_broker_listener_name() {
     let options = KafkaOptions::new("takeover-case").with("inter.broker.listener.name", "internal");
     let brokers = &KafkaCluster::start(options).await;
     let (cluster, takeover) = takeover(brokers);
@@ -75,7 +75,7 @@ async fn a_takeover_works_with_a_lower_case_inter_broker_listener_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_works_with_brokers_that_cannot_cordon_log_directories() {
+async fn joining_as_a_broker_works_on_kafka_versions_that_cannot_cordon_log_directories() {
     let options = KafkaOptions {
         kafka_version: "4.0.0".into(),
         ..KafkaOptions::three_brokers("takeover-old")

@@ -62,7 +62,7 @@ impl<'t> Clients<'t> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_pause_during_a_takeover_but_miss_no_new_record() {
+async fn clients_pause_while_truemirror_truncates_a_log_as_its_leader_but_miss_no_new_record() {
     let lent = three_sources().await;
     let brokers = lent.source;
     let topic = unique("pauses");

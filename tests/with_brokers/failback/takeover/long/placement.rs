@@ -50,7 +50,7 @@ async fn assert_on_real_brokers(brokers: &KafkaCluster, topic: &str) {
 
 /// The controller accepts a heartbeat with cordoned directories, and ignores them.
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_are_moved_off_truemirror_if_an_unfinalized_upgrade_prevents_cordoning() {
+async fn replicas_are_moved_off_truemirrors_temporary_broker_if_it_cannot_be_cordoned() {
     let options = KafkaOptions {
         release_version: Some("4.2"),
         ..KafkaOptions::version("takeover-unfinalized", "4.4.0").proxied()
@@ -73,7 +73,7 @@ async fn replicas_are_moved_off_truemirror_if_an_unfinalized_upgrade_prevents_co
 /// The controller prefers a rack's only broker, even if it is fenced, to the second broker of
 /// another rack.
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_placed_on_truemirror_while_it_is_fenced_are_moved_to_real_brokers() {
+async fn replicas_placed_on_truemirrors_fenced_temporary_broker_are_moved_to_real_brokers() {
     let options = KafkaOptions {
         brokers: 3,
         racks: &["small", "large", "large"],

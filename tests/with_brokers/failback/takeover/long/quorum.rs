@@ -42,7 +42,7 @@ async fn active_controller_without_truemirror(brokers: &KafkaCluster, absent: Op
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
+async fn joining_as_a_broker_leaves_nothing_behind_when_the_active_controller_changes() {
     let options = KafkaOptions {
         separate_controller: true,
         controllers: 3,

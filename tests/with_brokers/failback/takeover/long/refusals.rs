@@ -26,7 +26,7 @@ async fn refuses(brokers: &KafkaCluster, configure: impl Fn(String) -> String, w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_is_blocked_on_a_zookeeper_cluster() {
+async fn joining_as_a_broker_is_blocked_on_a_zookeeper_cluster() {
     let options = KafkaOptions::version("takeover-zookeeper", "2.8.2").with_zookeeper();
     refuses(
         &KafkaCluster::start(options).await,
@@ -37,7 +37,7 @@ async fn a_takeover_is_blocked_on_a_zookeeper_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_is_blocked_by_a_missing_permission_or_a_shared_listener() {
+async fn joining_as_a_broker_is_blocked_by_a_missing_acl_or_a_listener_shared_with_clients() {
     let options = KafkaOptions {
         client_protocol: "SASL_PLAINTEXT".into(),
         ..KafkaOptions::version("takeover-shared", "4.0.0")
@@ -76,7 +76,7 @@ async fn a_takeover_is_blocked_by_a_missing_permission_or_a_shared_listener() {
 /// Brokers list only the topics that a user may describe, so truemirror would not find its replicas
 /// in other topics.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_requires_permission_to_describe_all_topics() {
+async fn joining_as_a_broker_requires_permission_to_describe_all_topics() {
     const JOINS: &str = "truemirror can join the cluster";
     let lent = acls::guarded_pair().await;
     let brokers = lent.destination;
@@ -107,7 +107,7 @@ async fn a_takeover_requires_permission_to_describe_all_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_is_blocked_by_an_offline_replica_or_a_reassignment() {
+async fn truncating_a_partition_is_blocked_by_an_offline_replica_or_a_reassignment() {
     let lent = three_sources().await;
     let brokers = lent.source;
     let offline = unique("cut-offline");

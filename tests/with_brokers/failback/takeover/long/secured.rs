@@ -84,12 +84,12 @@ async fn truncate_with_security(protocol: &str, mechanism: &str, remedy: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_works_with_mutual_tls_between_brokers() {
+async fn joining_as_a_broker_works_with_mutual_tls_between_brokers() {
     truncate_with_security("SSL", "PLAIN", "correct [destination.takeover.tls]").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_works_with_tls_and_scram_between_brokers() {
+async fn joining_as_a_broker_works_with_tls_and_scram_between_brokers() {
     truncate_with_security(
         "SASL_SSL",
         "SCRAM-SHA-512",
@@ -99,7 +99,7 @@ async fn a_takeover_works_with_tls_and_scram_between_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_works_with_sasl_plain_between_brokers() {
+async fn joining_as_a_broker_works_with_sasl_plain_between_brokers() {
     truncate_with_security(
         "SASL_PLAINTEXT",
         "PLAIN",
@@ -109,7 +109,7 @@ async fn a_takeover_works_with_sasl_plain_between_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn init_reports_missing_takeover_settings_and_writes_a_config_that_can_truncate() {
+async fn init_reports_missing_settings_for_joining_as_a_broker_and_writes_a_working_config() {
     let (source, _) = shared_pair().await;
     let test_ca = TestCa::new("brokers");
     let brokers = &broker("SASL_SSL", "SCRAM-SHA-512", &test_ca).await;
