@@ -14,8 +14,9 @@ use super::effects::{Effects, Timer};
 /// For this long after a delay, the status attributes any lag to the rate limit.
 const EXPLAINS_FOR: Duration = Duration::from_secs(5);
 
-/// The bytes that a mirror has moved. The feeds of a takeover run in another task, and count
-/// against the same limit.
+/// Counts the bytes that a mirror has transferred. It is shared because a second task also copies
+/// records while truemirror leads destination partitions as a broker, and both count against the
+/// same limit.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPace {
     pace: Arc<Mutex<Pace>>,
@@ -92,7 +93,7 @@ impl RateLimit {
         self.has_timer = false;
     }
 
-    /// The reason of a lag, if requests have just waited.
+    /// Returns the status text that explains a lag, if the limit has recently delayed a request.
     pub(crate) fn reason(&self) -> Option<String> {
         let limit = self.pace.lock().bytes_per_second()?;
         let limit = ByteSize(u64::try_from(limit).unwrap_or(u64::MAX));

@@ -40,9 +40,9 @@ use super::share_groups::Search;
 /// The result of a search for other producers at the destination.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OthersResponse {
-    /// Whether the principal may describe all topics; `None` without a response.
+    /// Whether the principal may describe all topics; `None` if the cluster did not respond.
     SeesAllTopics(Option<bool>),
-    /// The sum of the ends of a leader's partitions that no mirror writes.
+    /// The sum of the end offsets of those partitions on `leader` that no mirror writes to.
     Ends {
         leader: BrokerId,
         sum: i64,
@@ -56,7 +56,8 @@ pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
     Recoded(Recoded),
     Joined(Box<Joined>),
-    /// A worker has encoded the next batch of a bulk fill.
+    /// A worker has encoded the next batch of a *bulk fill*, which writes placeholder data records
+    /// at the offsets that compaction has emptied on the source.
     Encoded(PartitionKey, Box<Option<Filled>>),
     Produced(Produced),
     Connected(LaneKey, Result<Connection, ConnectError>),
@@ -69,14 +70,17 @@ pub(crate) enum Response {
         watermarks: Vec<(Tag, i64)>,
         took: Duration,
     },
+    /// The responses to control batches that fill offsets without records.
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),
     FillersDecided(DecidedFillers),
     FillersResponded(FillersResponse),
+    /// The result of comparing both logs before a partition's first append.
     Aligned {
         pair: FetcherKey,
         tag: Tag,
         alignment: Alignment,
     },
+    /// The result of a background comparison of `offsets` on both clusters.
     Verified {
         tag: Tag,
         offsets: Range<i64>,
@@ -85,34 +89,42 @@ pub(crate) enum Response {
     },
     Written(Vec<Written>),
     StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
+    /// The source's end offsets, for partitions whose mirroring is being stopped.
     StopEnds(Vec<(Tag, Result<SourceEnds, EndOffsetsError>)>),
-    /// For each partition, a leader epoch of the source and its end.
+    /// For each partition, a leader epoch of the source and the offset at which that epoch ends.
     EpochEnds(Vec<(Tag, (LeaderEpoch, i64))>),
+    /// The end offsets of FAILED and PAUSED partitions, which are not fetched.
     RestingEnds {
         source_ends: Vec<(Tag, SourceEnds)>,
         destination_high_watermarks: Vec<(Tag, i64)>,
     },
+    /// The consumer groups that read the destination's topics.
     Readers(Result<Readers, ReadersError>),
     ShareGroups(Search),
     OwnEnd {
         key: PartitionKey,
-        /// The end of a stopped log with a gap.
+        /// The log end offset of a partition whose mirroring was stopped while it was filling
+        /// offsets whose records had expired on the source.
         log_end: i64,
         /// The end of truemirror's own batches in this log.
         own_end: Result<i64, ReplicaError>,
     },
     Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),
-    /// Empty if the task of the takeover panicked.
+    /// The outcome for each partition of a *takeover*, in which truemirror briefly leads partitions
+    /// as a broker. Empty if its task panicked.
     TakeoverEnded(BTreeMap<TopicPartition, TakeoverOutcome>),
-    /// `None` if the task panicked.
+    /// The result of cleaning up what an earlier takeover left in the cluster. `None` if the task
+    /// panicked.
     Tidied(Option<Result<(), TakeoverError>>),
     Partitions(Vec<(Tag, PartitionResponse)>),
 }
 
-/// A response that only matters to the append machine for which the request was sent.
+/// A response that only matters to the append state machine for which the request was sent. It is
+/// dropped if the partition has replaced that machine since.
 pub(crate) enum PartitionResponse {
-    /// The outer `None` is a failed request.
+    /// What the destination's leader knows about the mirror's producer. The outer `None` means that
+    /// the request failed.
     Producer(Option<Option<ProducerEntry>>),
     /// The producer of the record at `offset`, which another program has written.
     ForeignWriter {
@@ -120,7 +132,8 @@ pub(crate) enum PartitionResponse {
         reason: String,
         producer_id: Option<ProducerId>,
     },
-    /// The offsets at the `end` of the copy at which a request may be misplaced.
+    /// The last offsets of the destination's log, which ends at `end`, at which an append may have
+    /// been written at the wrong offset.
     Tail {
         end: i64,
         unconfirmed: Result<Option<UnconfirmedOffsets>, Box<ReadError>>,
@@ -131,7 +144,7 @@ pub(crate) enum PartitionResponse {
         offset: i64,
         log: Option<Range<i64>>,
     },
-    /// The ends of the source's log between two fetches.
+    /// The source's end offsets, polled because the partition has not been fetched for a while.
     UnfetchedEnds(SourceEnds),
     /// The source has no batch at these offsets.
     Hole(Range<i64>),
@@ -140,7 +153,7 @@ pub(crate) enum PartitionResponse {
         start: i64,
         high_watermark: i64,
     },
-    /// The starts of both logs. That of the source was read later.
+    /// The log start offsets of both clusters. The source's was read after the destination's.
     Starts {
         destination: i64,
         source: Option<i64>,
@@ -148,6 +161,7 @@ pub(crate) enum PartitionResponse {
     /// The start of the destination's log after DeleteRecords.
     Trimmed(Result<i64, Option<PartitionError>>),
     OpenTransaction(OpenTransaction),
+    /// The transactions after the source's last stable offset; `None` if they could not be read.
     Undecided(Option<Undecided>),
 }
 
@@ -159,11 +173,13 @@ pub(crate) struct DecidedFillers {
     pub(crate) response: BoxFuture<'static, FillersResponse>,
 }
 
-/// The eventual response to such control batches, which frees their connection.
+/// The Produce response that eventually arrives for the control batches of `DecidedFillers`. Their
+/// connection can then be used again.
 pub(crate) struct FillersResponse {
     pub(crate) broker: BrokerId,
     pub(crate) connection: u8,
-    /// The holes that the log has shown as filled.
+    /// The offset ranges that the leader's log end offset had already shown to be filled, each with
+    /// the response.
     pub(crate) holes: Vec<(Tag, Range<i64>, FillResponse)>,
 }
 
@@ -174,12 +190,12 @@ pub(crate) struct Written {
     pub(crate) response: WriteResponse,
 }
 
-/// The end of a takeover, for one partition.
+/// The outcome of a takeover, for one partition.
 #[derive(Debug)]
 pub(crate) struct TakeoverOutcome {
     pub(crate) result: Result<(), TakeoverError>,
-    /// For each chunk, the sum of all batches up to its end. The followers may lack the last
-    /// chunks.
+    /// For each chunk of batches that was offered to the followers, the totals of all batches up to
+    /// its end. The followers may not have fetched the last chunks.
     pub(crate) served: Vec<Served>,
     /// Why the source could not be read to its end.
     pub(crate) source_error: Option<String>,
@@ -195,7 +211,7 @@ impl TakeoverOutcome {
     }
 }
 
-/// The batches of a takeover below `end_offset`.
+/// The totals of the batches below `end_offset` that a takeover has offered to the followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Served {
     pub(crate) end_offset: i64,
@@ -207,7 +223,7 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// No batch yet.
+    /// Returns the totals before the first batch.
     pub(crate) fn at(end_offset: i64, epoch: LeaderEpoch) -> Self {
         Self {
             end_offset,
@@ -219,19 +235,20 @@ impl Served {
     }
 }
 
-/// A response for bulk fills.
+/// A response to one of the requests that prepare and monitor a bulk fill.
 pub(crate) enum BulkResponse {
     Checked(Vec<(Tag, Result<Checked, BulkRequestError>)>),
     Observed {
         stage: FillStage,
         tags: Vec<Tag>,
-        /// `min.compaction.lag.ms`, if the partitions' brokers show the configs of the stage.
+        /// The value of `min.compaction.lag.ms`, if the partitions' brokers already report the
+        /// topic configs that `stage` needs.
         lag_ms: Result<Option<i64>, BulkRequestError>,
     },
     Scanned {
         tag: Tag,
         broker: BrokerId,
-        /// The replica at this broker has no filler below this offset.
+        /// The replica on this broker has no placeholder record below this offset.
         clean_end: Result<i64, BulkRequestError>,
     },
 }
@@ -256,7 +273,7 @@ pub(crate) struct FetchEnd {
     pub(crate) outcome: Result<FetchOutcome, FetchError>,
 }
 
-/// A worker has encoded batches again.
+/// The result of a worker's job that re-encoded batches.
 #[derive(Debug)]
 pub(crate) struct Recoded {
     pub(crate) id: u64,
@@ -264,11 +281,11 @@ pub(crate) struct Recoded {
     pub(crate) results: Vec<Result<Vec<Piece>, RecodeError>>,
 }
 
-/// A worker has joined batches.
+/// The result of a worker's job that merged several batches into one.
 #[derive(Debug)]
 pub(crate) struct Joined {
     pub(crate) key: PartitionKey,
-    /// The joined batch, and the number of its batches.
+    /// The merged batch, and how many batches it replaces.
     pub(crate) batch: Option<(RawBatch, usize)>,
     pub(crate) cpu_time: Duration,
 }

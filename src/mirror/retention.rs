@@ -1,6 +1,7 @@
 //! Keeps the destination's log start offset in line with the source's. It starts filling the
-//! *prefix* (the offsets before the source's log start offset), deletes the records that the source
-//! has deleted (a *trim*), and detects records and tombstones that were removed too early.
+//! *prefix* (the offsets before the source's log start offset) with placeholders, deletes the
+//! records that the source has deleted (a *trim*), and detects records and tombstones that were
+//! removed too early.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -47,8 +48,8 @@ struct Removal {
     clearance: Clearance,
 }
 
-/// Decides how mirroring begins once both logs agree up to the append position. The source's log
-/// may start after it.
+/// Decides how mirroring begins once both logs agree up to the next offset to append. If the
+/// source's log starts after that offset, the offsets in between must be filled or skipped first.
 pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let Some(cursor) = partition.machine().cursor() else {
         return;
@@ -59,7 +60,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
     let is_new = partition.recorded().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
-    // A takeover skips a prefix of any size at the same cost.
+    // With the `takeover` method, truemirror joins the cluster as a broker and skips the prefix.
+    // That costs the same for any size, so `prefix_limit` does not apply.
     let jumps = cx.parts.config.fill.method == Method::Takeover;
     let is_gap = partition.fill_stage() == FillStage::Prefix;
 
@@ -71,7 +73,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     };
 
     match beginning {
-        // A prefix may be gone although the response to its removal was lost.
+        // Nothing needs filling. Clear any prefix that the partition still remembers: its
+        // placeholders may have been deleted although the DeleteRecords response was lost.
         Beginning::Record => partition.on(Event::Prefix(None), cx, effects),
         Beginning::Gap { end_offset } => {
             if !partition.bridge_gap(end_offset, cx, effects) {
@@ -156,8 +159,8 @@ pub(crate) fn trim(
     }
 }
 
-/// Sends the delayed trims as soon as a switch allows them, so that its stop need not wait for a
-/// tick.
+/// Sends the delayed trims as soon as a planned switch allows them. The switch must trim before it
+/// stops mirroring, and would otherwise wait for the next timer tick.
 pub(crate) fn trim_for_switch(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
     let switch = cx.parts.states.model().switch(&cx.name);
     if switch.is_none_or(|switch| switch.step.is_over()) {
@@ -286,8 +289,9 @@ pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut E
     }
 }
 
-/// Handles the bounds of the destination's log. If it starts after the last known start of the
-/// source, reads the source's start again.
+/// Handles the log start offset and high watermark that were read from the destination. If its log
+/// starts after the source's last known log start offset, reads the source's again, because that
+/// value may just be outdated.
 pub(crate) fn bounds_read(
     partition: &mut Partition,
     start: i64,
@@ -314,8 +318,8 @@ pub(crate) fn bounds_read(
     }
 }
 
-/// If the source still has copied records below the destination's `start`, another program has
-/// removed them from the copy.
+/// Fails the partition if the source still has copied records below `start`, the destination's log
+/// start offset. That means that another program has removed them from the copy.
 pub(crate) fn compare_starts(
     partition: &mut Partition,
     start: i64,
@@ -323,18 +327,18 @@ pub(crate) fn compare_starts(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    // The next read of the starts tries again.
+    // If the check cannot be made now, it is repeated when the log start offsets are next read.
     if !partition.is_copied() || source_start.is_none() || !cx.ownership.owns(partition.name()) {
         return;
     }
 
-    // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up
-    // to it.
+    // The destination's records are deleted up to `source_start`. So this read raises it only as
+    // far as the destination's own start; only a Fetch response may raise it further.
     let logs = partition.logs_mut();
     logs.source_start = logs.source_start.max(source_start.min(Some(start)));
 
-    // The destination's own retention applies until the config overrides are set, which happens
-    // after both logs are compared.
+    // Some missing records are expected. The destination's own retention applies until truemirror
+    // overrides the topic's configs, which happens only after both logs are compared.
     if let Err(missing) = logs.found_start(start)
         && start > partition.newest_turn(cx).removable_below()
     {
@@ -343,7 +347,8 @@ pub(crate) fn compare_starts(
     }
 }
 
-/// Checks the lag of compacted partitions against the time for which the source keeps deletions.
+/// Checks whether a compacted partition has lagged for longer than the source keeps tombstones. The
+/// copy may then have missed deletions.
 pub(crate) fn find_missed_deletions(
     partitions: &mut Partitions,
     now: Instant,
@@ -368,7 +373,8 @@ pub(crate) fn find_missed_deletions(
 
         if recorded.data_loss().uncertain_from.is_none()
             && partition.follows_source()
-            // Another owner may have kept up.
+            // If the partition has moved, another process may have kept it up to date, and the lag
+            // that this process sees means nothing.
             && cx.ownership.owns(name)
         {
             partition.check_missed_deletions(partition.lag(now), cx, effects);

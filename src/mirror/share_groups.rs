@@ -52,7 +52,8 @@ pub(crate) struct SharedTopics {
 }
 
 impl SharedTopics {
-    /// True also until all brokers of the source have listed their groups once.
+    /// True if a share group may consume the topic. That is assumed for every topic until all
+    /// brokers of the source have listed their groups once.
     pub(super) fn may_have(&self, topic: &str) -> bool {
         !self.knows_source || self.topics.contains(topic)
     }
@@ -80,7 +81,8 @@ impl SharedTopics {
     }
 }
 
-/// Lists the share groups of all brokers, as soon as the cluster has named its brokers.
+/// Finds the topics of the share groups on all brokers. It first waits for metadata that lists the
+/// cluster's brokers.
 pub(super) async fn search(target: TimedCluster) -> Search {
     let TimedCluster { cluster, timeout } = target;
     let mut leaders = cluster.watch();

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub(crate) struct StateReader {
     has_timer: bool,
-    /// The time of the last read.
+    /// How long the last read took.
     took: Duration,
     /// Whether an operator has deleted the mirror.
     deletion: Deletion,
@@ -30,8 +30,8 @@ impl StateReader {
         self.has_timer
     }
 
-    /// The state topic has changed. With very many partitions a read takes long, and the pause
-    /// leaves time for other work.
+    /// Schedules a read after the state topic has changed. With very many partitions a read takes
+    /// long, so the pause before it grows with that duration to leave time for other work.
     pub(crate) fn schedule(&mut self, effects: &mut Effects) {
         self.has_timer = true;
         effects.wake_in(PAUSE.max(self.took * 10), Timer::ReadStates);
@@ -57,8 +57,9 @@ impl StateReader {
         }
 
         let topics = model.all_topics(&cx.name);
-        // At these steps of a switch the source is idle, so each partition records its history only
-        // once.
+        // At these steps of a planned switch, each partition saves the offset range that it has
+        // mirrored in the state topic. The source is idle by then, so the range no longer changes
+        // and is written only once.
         let switch = model
             .switch(&cx.name)
             .filter(|switch| matches!(switch.step, SwitchStep::Commits | SwitchStep::Compare));

@@ -1,6 +1,7 @@
-//! Writes the queued state changes of a mirror's partitions to the state topic, in batches and
-//! through their coordinator. A write is retried while the coordinator is unavailable. If it is
-//! rejected, the current state is read again.
+//! Writes the queued state changes of a mirror's partitions to the state topic, in batches. The
+//! writes go through their *coordinator*, the truemirror process that writes that part of the state
+//! topic. A write is retried while the coordinator is unavailable. If it is rejected, the current
+//! state is read again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ impl StateWriter {
         self.due.insert(key);
     }
 
-    /// Sends the queued writes. They stay queued while this process lacks the lease.
+    /// Sends the queued writes. They stay queued while this process's last successful group
+    /// heartbeat is too old for it to be sure that it still owns its partitions.
     pub(crate) fn send(
         &mut self,
         partitions: &mut Partitions,
@@ -48,8 +50,8 @@ impl StateWriter {
             return;
         }
 
-        // Read before the ownership is checked, so that the coordinator rejects the writes if the
-        // partitions move after the check.
+        // The group generation is read before the ownership is checked, so that the coordinator
+        // rejects the writes if the partitions move after the check.
         let generation = cx.parts.group.membership().borrow().generation;
         let mut sent_writes = Vec::new();
         let mut writes = Vec::new();
@@ -100,8 +102,11 @@ impl StateWriter {
             Ok(Ok(state_epoch)) => {
                 partition.recorded_mut().accepted(&write, state_epoch);
 
-                // The retry of a bulk fill continues the work of an earlier owner, whose requests
-                // may still arrive.
+                // Entering LOG_TRUNCATION normally means that mirroring starts afresh, so no
+                // Produce request of another process can be under way. The exception is a partition
+                // that still contains placeholder records for the log cleaner to remove. It
+                // continues the work of the process that owned it before, whose requests may still
+                // arrive.
                 if write.state == Some(PartitionState::LogTruncation)
                     && !partition.fill_stage().needs_cleaner()
                 {

@@ -1,8 +1,9 @@
 //! Decides when a partition begins, continues and pauses an *overlap*.
 //!
-//! Normally, the control records that fill a hole wait for the followers, and so does the batch
-//! before them. A partition with many transactions can fall behind that way. During an overlap, its
-//! appends wait only for the leader.
+//! To keep offsets identical, the mirror writes a control record at each offset where the source
+//! has no visible record (a *hole*), such as a transaction marker. Normally, these control records
+//! wait for the followers, and so does the batch before them. A partition with many transactions
+//! can fall behind that way. During an overlap, its appends wait only for the leader.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -18,25 +19,28 @@ use truemirror_domain::types::LeaderEpoch;
 use super::Partition;
 use crate::context::Context;
 
-/// A partition under constant load begins an overlap every few seconds.
+/// The minimum time between two log lines about overlapping. A partition under constant load begins
+/// an overlap every few seconds, which would flood the log.
 const LOG_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Overlap {
     choice: OverlapChoice,
-    /// The latest time for the next overlapped request.
+    /// The deadline for sending the next request of the overlap. After a longer pause, the leader's
+    /// log may have changed unnoticed.
     send_before: Option<Instant>,
     logged_at: Option<Instant>,
 }
 
 impl Partition {
-    /// The leader has responded to a request that does not wait for followers.
+    /// Called when the leader has responded to a request that does not wait for followers. The
+    /// response time helps to decide whether to overlap.
     pub(crate) fn leader_responded(&mut self, took: Duration) {
         self.hole_pace.leader_responded(took);
     }
 
-    /// The leader epoch under which the next hole is filled without waiting for the followers;
-    /// `None` if it must wait as usual.
+    /// Returns the leader epoch under which the next hole is filled without waiting for the
+    /// followers, or `None` if it must wait as usual.
     pub(crate) fn choose_overlap(&mut self, cx: &Context) -> Option<LeaderEpoch> {
         if self.queue.len() <= 1 && self.unfetched() <= 0 {
             self.overlap.choice.caught_up();
@@ -69,8 +73,10 @@ impl Partition {
                 .is_some_and(|partition| partition.isr.len() > 1)
         };
 
-        // A bulk fill, and a stop beyond the last stable offset, write fillers where the source has
-        // no matching hole. No comparison could tell them from misplaced ones.
+        // In two cases the mirror writes placeholders where the source has no matching hole: while
+        // it fills holes in bulk with placeholder data records, and while it copies records beyond
+        // the last stable offset for a switch or failover. A comparison of both logs could not tell
+        // those placeholders from ones that an overlapped request wrote at the wrong offset.
         let is_plain_copy = self.fill_stage() == FillStage::None
             && !self.recorded.is_new()
             && self.undecided().is_none();

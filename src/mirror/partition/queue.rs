@@ -23,13 +23,15 @@ const BACKLOG_BYTES: usize = 256 * 1024;
 /// A partition that cannot append for this time frees the memory of its queue.
 const STALL_LIMIT: Duration = Duration::from_secs(1);
 
-/// A batch between its fetch and its acknowledgement, with its share of the memory of its frame.
+/// A batch between its fetch and its acknowledgement. It keeps a share of the memory that was
+/// reserved for its Fetch response.
 #[derive(Debug)]
 pub(crate) struct Queued {
     pub(crate) span: Span,
     pub(crate) batch: RawBatch,
     pub(crate) reservation: Arc<Reservation>,
-    /// The number of its offsets that a bulk fill has taken with fillers.
+    /// The number of its offsets that contain placeholder records (*fillers*), which were added to
+    /// the batch to fill holes in bulk.
     pub(crate) fillers: u64,
 }
 
@@ -61,7 +63,7 @@ pub(crate) struct Hole {
     pub(crate) end_offset: i64,
     /// The source's leader epoch at the end of the hole.
     pub(crate) epoch: LeaderEpoch,
-    /// The first offset that was filled, and when.
+    /// The offset at which filling this hole began, and when. `None` until it begins.
     pub(crate) begun: Option<(i64, Instant)>,
 }
 
@@ -105,11 +107,11 @@ impl Entry {
 /// Fetched offsets that cannot be appended yet.
 #[derive(Debug)]
 enum Deferred {
-    /// A worker encodes the batches of a response again.
+    /// The position of a Fetch response's batches while a worker re-encodes them.
     Job {
         id: u64,
         first_offset: i64,
-        /// The source's epoch of the batch before them.
+        /// The source's leader epoch of the batch before `first_offset`.
         epoch: LeaderEpoch,
         bytes: usize,
     },
@@ -143,17 +145,17 @@ enum Flow {
     Free,
     /// The partition has been unable to append since this time.
     Stalled(Instant),
-    /// The queue was dropped to free its memory. The partition is not fetched until its appends go
-    /// on.
+    /// The queue was dropped to free its memory. The partition is not fetched until it can append
+    /// again.
     Dropped,
 }
 
 /// The offsets and bytes of an acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Acknowledged {
-    /// Offsets of holes.
+    /// The number of offsets that were filled with placeholders.
     pub(crate) filled: u64,
-    /// Offsets of batches.
+    /// The number of offsets in copied batches, without placeholders.
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     pub(crate) batches: u64,
@@ -180,23 +182,27 @@ pub(crate) struct Queue {
     entries: VecDeque<Entry>,
     /// The offsets after `entries`. This is empty, or begins with a job.
     later: VecDeque<Deferred>,
-    /// The size of the batches in both.
+    /// The size of the batches in `entries` and `later`.
     bytes: usize,
     /// The highest value of `bytes` since the queue was last empty.
     peak_bytes: usize,
-    /// Batches that were sent and have no response. They count for the metrics and for the memory.
+    /// Batches that were sent and are not acknowledged yet. They are kept so that their memory
+    /// stays reserved, and so that the metrics can count them once they are acknowledged.
     in_flight: VecDeque<Queued>,
     flow: Flow,
     /// The next offset to fetch.
     reading: Reading,
-    /// The source's epoch of the batch before the append machine's cursor.
+    /// The source's leader epoch of the batch before the *cursor*, the next offset to append at the
+    /// destination.
     cursor_epoch: LeaderEpoch,
-    /// Transactions whose first records an interrupted stop left out. Their other records are left
-    /// out too.
+    /// Source transactions whose first records were skipped by an attempt to stop mirroring that
+    /// was then interrupted. Their remaining records are skipped too.
     left_out: Vec<Hidden>,
-    /// The next batch continues an older copy, so its timestamp tells how far the copy is behind.
+    /// The next batch continues a copy that existed before, so its timestamp tells how far that
+    /// copy is behind.
     continues_copy: bool,
-    /// The records and holes of the last response that had any. It outlives the entries.
+    /// The proportion of records and holes in the last response that had any. It is kept after the
+    /// entries are gone, to estimate the holes in the rest of the log.
     sample: Sample,
 }
 
@@ -240,13 +246,14 @@ impl Queue {
         &mut self.left_out
     }
 
-    /// True once, for the first batch that continues an existing copy.
+    /// Returns true once, for the first batch that continues an existing copy.
     pub(crate) fn take_continues_copy(&mut self) -> bool {
         std::mem::take(&mut self.continues_copy)
     }
 
-    /// Applies the result of a comparison that found the same records in both logs. If the source's
-    /// leader does not know their epoch, the next fetch sends no epoch.
+    /// Called when a comparison has found the same records in both logs. `source_epoch` is the
+    /// source's leader epoch of the last of them. If the source's leader does not know that epoch,
+    /// the next fetch sends no epoch.
     pub(super) fn apply_alignment(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
         self.cursor_epoch = if self.reading.has_unknown_epoch() {
             LeaderEpoch::NONE
@@ -268,13 +275,14 @@ impl Queue {
         self.entries.len().saturating_add(self.later.len())
     }
 
-    /// The first queued offset, also if a worker has it.
+    /// The first queued offset, even if a worker is still re-encoding its batch.
     fn first_offset(&self) -> Option<i64> {
         let first = self.front().map(Entry::first_offset);
         first.or_else(|| self.later.front().map(Deferred::first_offset))
     }
 
-    /// False if the queue was dropped since the job began.
+    /// True if the queue still waits for the worker's job `id`. False if the queue was dropped
+    /// since the job began.
     pub(crate) fn awaits(&self, id: u64) -> bool {
         self.later.iter().any(|later| later.is_job(id))
     }
@@ -284,8 +292,9 @@ impl Queue {
         self.bytes
     }
 
-    /// True from the moment at which the queue is long until it is empty. The last batches count
-    /// too, because those of thousands of queues together would strain a broker.
+    /// True from the moment the queue exceeds `BACKLOG_BYTES` until it is empty. Its last few
+    /// batches still count as backlog, because the last batches of thousands of queues together
+    /// would strain a broker.
     pub(crate) fn is_backlog(&self) -> bool {
         self.peak_bytes > BACKLOG_BYTES
     }
@@ -327,14 +336,14 @@ impl Queue {
         matches!(self.entries.get(1), Some(Entry::Hole(_)))
     }
 
-    /// True if the queue was dropped to free its memory, and the appends do not go on yet.
+    /// True if the queue was dropped to free its memory, and the partition cannot append again yet.
     pub(crate) fn was_dropped(&self) -> bool {
         self.flow == Flow::Dropped
     }
 
     /// Estimates the holes from the front of the queue up to `end_offset`, assuming that the log
-    /// continues like the last response. The hole at the front may come from an earlier response,
-    /// so it is the lower bound.
+    /// continues like the last response. The estimate is never smaller than the hole at the front
+    /// of the queue, which may come from an earlier response.
     pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<FillRange> {
         let fetched = self.reading.offset;
         let first = self.first_offset().unwrap_or(fetched);
@@ -353,7 +362,8 @@ impl Queue {
 
     // ---- input
 
-    /// A response has added the entries from `first_offset` on. They become the sample.
+    /// Called when a response has added the entries from `first_offset` on. Counts their records
+    /// and holes as the sample for later estimates.
     pub(crate) fn sample_from(&mut self, first_offset: i64) {
         let mut sample = Sample::default();
         let entries = self.entries.iter().rev();
@@ -381,8 +391,9 @@ impl Queue {
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
-    /// Adds a hole from the next offset to fetch up to `end_offset`. Adjacent holes become one, but
-    /// a hole that `is_filling` must not grow, because the machine already knows its width.
+    /// Adds a hole from the next offset to fetch up to `end_offset`. Adjacent holes become one. But
+    /// if `is_filling`, the hole at the front must not grow, because the append state machine is
+    /// already filling it with its current width.
     pub(super) fn push_hole(&mut self, end_offset: i64, epoch: LeaderEpoch, is_filling: bool) {
         let first_offset = self.reading.offset;
         if end_offset <= first_offset {
@@ -440,8 +451,8 @@ impl Queue {
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
-    /// Replaces a job's placeholder with its entries. With a `failure`, the batch after them cannot
-    /// be copied, and the queue ends there.
+    /// Replaces a job's placeholder with its entries. A `failure` means that the batch after these
+    /// entries cannot be copied, so everything queued after them is dropped.
     pub(crate) fn end_job(
         &mut self,
         id: u64,
@@ -513,7 +524,7 @@ impl Queue {
         Some(entry)
     }
 
-    /// Replaces the first `count` batches with the joined batch.
+    /// Replaces the first `count` batches with `joined`, the batch that they were merged into.
     pub(crate) fn join(&mut self, count: usize, joined: Queued) {
         for _ in 0..count {
             self.pop();
@@ -522,7 +533,8 @@ impl Queue {
         self.entries.push_front(Entry::Batch(joined));
     }
 
-    /// Replaces the entries that a batch with fillers covers. It can end inside a hole.
+    /// Puts `filled`, a batch that includes placeholder records, at the front, and removes the
+    /// entries whose offsets it covers. It can end inside a hole, which then shrinks.
     pub(crate) fn replace_front(&mut self, filled: Queued) {
         let end_offset = filled.span.end_offset;
         self.pop_below(end_offset);
@@ -610,8 +622,9 @@ impl Queue {
 
     // ---- fetching again
 
-    /// The append machine is ready at `cursor`. The queue stays if it continues there. Returns the
-    /// number of offsets that were filled.
+    /// Called when the append state machine has found that the destination's log continues at
+    /// `cursor`. The queue is kept if it continues there too, and is otherwise fetched again.
+    /// Returns the number of offsets of the leading hole that turn out to be filled already.
     pub(super) fn position(&mut self, cursor: i64, continues_copy: bool) -> u64 {
         self.continues_copy |= continues_copy;
         self.in_flight.clear();
@@ -628,10 +641,11 @@ impl Queue {
         filled
     }
 
-    /// Drops all entries to free their memory, but keeps a hole that `is_filling`. The batches are
-    /// fetched again from the machine's cursor, or from the end of the hole.
+    /// Drops all entries to free their memory, but keeps a leading hole if `is_filling`. The
+    /// batches are fetched again from `cursor`, or from the end of that hole.
     pub(super) fn clear(&mut self, cursor: Option<i64>, is_filling: bool) {
-        // The machine also counts the check at the end of an overlap as filling.
+        // `is_filling` does not imply a hole in front. The append state machine also reports it
+        // while it checks the log after a series of appends that did not wait for the followers.
         let keeps_hole = is_filling && self.next_hole().is_some();
         self.keep_first(usize::from(keeps_hole), cursor);
     }
@@ -652,7 +666,7 @@ impl Queue {
         }
     }
 
-    /// The appends can go on, so a dropped queue is fetched again.
+    /// Called when the partition can append again, so that a dropped queue is fetched again.
     pub(super) fn end_stall(&mut self) {
         self.flow = Flow::Free;
     }

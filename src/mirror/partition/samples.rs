@@ -23,8 +23,8 @@ pub(crate) struct Samples {
     /// When the last comparison began.
     begun_at: Option<Instant>,
     is_running: bool,
-    /// Offsets that differed. They are compared once more before the partition is FAILED, and again
-    /// after a recover.
+    /// Offsets that differed. They are compared once more before the partition becomes FAILED, and
+    /// again after `truemirror recover`.
     differed: Option<Range<i64>>,
     not_before: Option<Instant>,
     /// When offsets were last found equal.
@@ -59,8 +59,9 @@ impl Samples {
         self.is_running = true;
     }
 
-    /// A difference stays until a read has confirmed or disproved it. True if these offsets had
-    /// differed before.
+    /// Ends the running comparison, and returns true if its offsets had differed before. An earlier
+    /// difference is kept unless both logs could be read (`is_read`), because only a read can
+    /// confirm or disprove it.
     pub(crate) fn end(&mut self, is_read: bool) -> bool {
         self.is_running = false;
         let had_differed = self.differed.is_some();
@@ -72,7 +73,8 @@ impl Samples {
         had_differed
     }
 
-    /// Notes equal offsets. Returns the end of the newest sample.
+    /// Called when a comparison has found `offsets` equal. Returns the end offset of the newest
+    /// sample.
     pub(crate) fn found_equal(&mut self, offsets: Range<i64>, bytes: u64) -> Option<i64> {
         self.verified.add(offsets, bytes);
         self.equal_at = Some(Instant::now());
@@ -83,7 +85,8 @@ impl Samples {
         self.differed = Some(offsets);
     }
 
-    /// The last comparison, if it was about this destination topic.
+    /// Returns the verification progress for the status, or `None` if no offsets of this
+    /// destination topic were found equal.
     pub(crate) fn status(
         &self,
         topic_id: TopicId,

@@ -15,15 +15,18 @@ pub(crate) struct SourceLeader {
     /// `None` while a cluster has no leader for the partition.
     fetcher: Option<FetcherKey>,
     epoch: LeaderEpoch,
-    /// Since when a new leader has not confirmed that it has the copied records.
+    /// When the leader changed, if the new leader has not yet confirmed that it has the copied
+    /// records.
     unconfirmed_since: Option<Instant>,
     /// The partition is left out of the fetches for a moment.
     is_delayed: bool,
-    /// The last response to a fetch of the partition, or to a request of its stop.
+    /// When the source last responded about this partition, either to a fetch or to a request that
+    /// was sent while mirroring is being stopped.
     responded_at: Instant,
-    /// When the leader had the ends of its last response to a fetch.
+    /// When the end offsets in the last Fetch response were current at the leader, that is, before
+    /// any network delay.
     ends_at: Instant,
-    /// The ends of the log, if they were read after the last fetch.
+    /// The log's end offsets from a ListOffsets request, if they were read after the last fetch.
     listed_ends: Option<SourceEnds>,
 }
 
@@ -91,7 +94,8 @@ impl SourceLeader {
         true
     }
 
-    /// The leader of `epoch` has the copied records. True if the partition has waited for this.
+    /// Called when the leader of `epoch` has shown that it has the copied records. Returns true if
+    /// the partition was waiting for this confirmation.
     pub(crate) fn confirm(&mut self, epoch: LeaderEpoch) -> bool {
         epoch == self.epoch && self.unconfirmed_since.take().is_some()
     }
@@ -104,7 +108,7 @@ impl SourceLeader {
         self.responded_at = now;
     }
 
-    /// A fetch has returned now. The network may have held its response for `delay`.
+    /// Called when a Fetch response arrives. It may have spent up to `delay` in the network.
     pub(crate) fn fetched(&mut self, now: Instant, delay: Duration) {
         self.responded_at = now;
         self.ends_at = now.checked_sub(delay).unwrap_or(self.ends_at);

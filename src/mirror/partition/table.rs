@@ -20,7 +20,8 @@ use crate::keys::{PartitionKey, Tag};
 
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {
-    /// In one piece of memory, because each tick and each long poll reads them all.
+    /// Stored contiguously, because every timer tick and every long-polling fetch iterates over all
+    /// partitions.
     by_key: IndexMap<PartitionKey, Partition, FxBuildHasher>,
     keys: BTreeMap<TopicPartition, PartitionKey>,
     next_key: PartitionKey,
@@ -39,7 +40,8 @@ impl Partitions {
         self.by_key.get_mut(&key)
     }
 
-    /// The partition, unless its machine has been replaced.
+    /// Returns the partition that a request was sent for, unless its append state machine has been
+    /// replaced since, which makes the response outdated.
     pub(crate) fn current(&mut self, tag: Tag) -> Option<&mut Partition> {
         self.get_mut(tag.key)
             .filter(|partition| partition.tag == tag)
@@ -65,7 +67,7 @@ impl Partitions {
         self.by_key.values_mut()
     }
 
-    /// By topic and index.
+    /// Iterates over the partitions in order of topic name and partition index.
     pub(crate) fn sorted(&self) -> impl Iterator<Item = &Partition> {
         self.keys.values().filter_map(|key| self.get(*key))
     }
@@ -83,9 +85,10 @@ impl Partitions {
         }
     }
 
-    /// Resets all partitions as if this process were a new owner, because another process may have
-    /// copied, trimmed or stopped them. The new keys discard all responses to earlier requests, and
-    /// all states that are not written yet.
+    /// Resets all partitions as if they had just been assigned to this process, because another
+    /// process may have appended to them, deleted their oldest records or stopped mirroring them.
+    /// Each partition gets a new key, which discards all responses to earlier requests, and all
+    /// state changes that are not yet written to the state topic.
     pub(crate) fn reset(&mut self) {
         for key in self.keys.values_mut() {
             if let Some(old) = self.by_key.swap_remove(key) {
@@ -138,7 +141,8 @@ impl Partitions {
             }
         }
 
-        // A partition of an excluded topic still belongs to the mirror until it is stopped.
+        // A topic that the topic filter now excludes still belongs to the mirror until its
+        // mirroring is stopped.
         let is_in_mirror = |topic: &str| {
             cx.parts.config.topics.filter.matches(topic) || topics.contains_key(topic)
         };
@@ -185,8 +189,8 @@ impl Partitions {
         partition.on(Event::Assigned { is_replaced }, cx, effects);
     }
 
-    /// Gives a revoked partition to its next owner. `rebalance` is the number of the current
-    /// membership.
+    /// Removes a revoked partition and tells the group, so that another process can take it.
+    /// `rebalance` is the number of the rebalance that produced the current assignment.
     pub(crate) fn release(&mut self, key: PartitionKey, rebalance: u64, cx: &Context) {
         let message = "partition released, another process takes it over";
         if let Some(name) = self.remove(key, message, cx) {

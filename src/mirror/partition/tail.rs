@@ -7,18 +7,20 @@ use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tail {
-    /// The offsets below are replicated, and were compared or appended where they belong.
+    /// The offsets below this one are replicated and known to be correct: they were either compared
+    /// with the source, or appended at the right offset.
     confirmed_end: i64,
-    /// The log end offset at which the tail was last checked, until a comparison finds both logs
-    /// equal.
+    /// The log end offset at which the end of the log was last checked for a misplaced append.
+    /// Cleared when a comparison finds both logs equal.
     judged_end: Option<i64>,
     unconfirmed: Option<UnconfirmedOffsets>,
-    /// The partition was FAILED for a misplaced request, so only `recover` has started it again.
+    /// The partition has already become FAILED because of a misplaced append. If it is running
+    /// again, an operator has restarted it with `truemirror recover`.
     is_reported: bool,
 }
 
 impl Tail {
-    /// Both logs are equal below `end`.
+    /// Returns the state after a comparison has found both logs equal below `end`.
     pub(super) fn equal_below(end: i64) -> Self {
         Self {
             confirmed_end: end,
@@ -34,7 +36,8 @@ impl Tail {
         self.confirmed_end
     }
 
-    /// True if a log that ends at `end` needs no read.
+    /// True if a log that ends at `end` is confirmed or already checked, so its end need not be
+    /// read again.
     pub(crate) fn is_known(&self, end: i64) -> bool {
         end <= self.confirmed_end || self.judged_end == Some(end)
     }
@@ -43,8 +46,9 @@ impl Tail {
         self.judged_end.is_some()
     }
 
-    /// Earlier offsets stay unconfirmed as long as they are in the log, even after a stop has
-    /// appended its fencing record.
+    /// Stores the result of checking a log that ends at `end`. Offsets that an earlier check left
+    /// unconfirmed stay so as long as they are in the log, even if the mirror has since appended
+    /// the control record that fences its producer when mirroring stops.
     pub(crate) fn judge(&mut self, end: i64, found: Option<UnconfirmedOffsets>) {
         let earlier = self.unconfirmed.filter(|offsets| offsets.end_offset <= end);
         self.unconfirmed = earlier.or(found);

@@ -1,6 +1,7 @@
 //! The state of a partition before and during a *takeover*, in which truemirror briefly joins the
-//! destination cluster as a broker and leads the partition, so that its log can skip offsets
-//! without fillers. `takeovers` decides when that is needed and runs it.
+//! destination cluster as a broker and leads the partition. Its log can then skip the offsets at
+//! which the source has no record (*holes*), instead of filling them with placeholders. `takeovers`
+//! decides when that is needed and runs it.
 //!
 //! The partition's append state machine is idle meanwhile. So it fetches, appends, fills and
 //! verifies nothing, and ignores new leaders.
@@ -28,9 +29,10 @@ pub(crate) struct TakeoverOrder {
     pub(crate) broker: BrokerId,
     /// The end of the destination's log.
     pub(crate) end: i64,
-    /// The new start of the log, or the last known end of the source's decided records.
+    /// The offset to reach: the new log start offset if `records` is `None`, and otherwise the
+    /// source's last known last stable offset.
     pub(crate) goal: i64,
-    /// `None` if the log jumps to `goal`.
+    /// The records to serve to the followers. `None` if the log only jumps to `goal`.
     pub(crate) records: Option<RecordsOrder>,
 }
 
@@ -45,18 +47,21 @@ pub(crate) struct RecordsOrder {
     pub(crate) last_epoch: LeaderEpoch,
     /// The end of the hole that follows the copy. A fetch has already confirmed this hole.
     pub(crate) after_hole: Reading,
-    /// The epoch of the served batches. Brokers then reject all late requests with earlier epochs.
+    /// The producer epoch of the batches that the followers receive. Brokers then reject any
+    /// delayed Produce request of the mirror that has an earlier epoch.
     pub(crate) producer_epoch: ProducerEpoch,
+    /// The settings and conditions that determine how the partition can fill holes.
     pub(crate) means: FillConditions,
 }
 
-/// The part that a partition has in a takeover, from the request on.
+/// A partition's state in a takeover, from the time it asks for one until the takeover ends.
 #[derive(Debug)]
 struct Led {
     order: TakeoverOrder,
     /// `None` while the partition waits for its takeover.
     begun_at: Option<Instant>,
-    /// `None` once the partition has withdrawn from the running takeover.
+    /// Issues the permission to write to the partition. `None` once the partition has withdrawn
+    /// from the running takeover, which revokes that permission.
     permits: Option<WritePermits>,
     /// The offset that all replicas have reached.
     reached: Arc<AtomicI64>,
@@ -77,9 +82,10 @@ pub(crate) struct BegunOrder {
 pub(crate) struct TakeoverState {
     led: Option<Box<Led>>,
     failures: TakeoverFailures<Instant>,
-    /// The error that has paused the takeovers.
+    /// The last error, if failures have paused further takeovers of this partition.
     error: Option<Box<str>>,
-    /// The append machine has not found its position since the last takeover.
+    /// A takeover has ended, and the append state machine has not yet found out where the
+    /// destination's log ends now.
     has_just_ended: bool,
 }
 
@@ -93,7 +99,7 @@ impl TakeoverState {
         self.led.is_some()
     }
 
-    /// The order of a partition that waits for its takeover.
+    /// Returns what the takeover must do, if the partition is still waiting for it to begin.
     pub(crate) fn waiting(&self) -> Option<&TakeoverOrder> {
         let led = self.led.as_ref().filter(|led| led.begun_at.is_none())?;
         Some(&led.order)
@@ -130,8 +136,9 @@ impl TakeoverState {
         Some(Reason::without_code(facts))
     }
 
-    /// A waiting partition is free at once. In a running takeover, it gets nothing more, and stays
-    /// led until the takeover ends.
+    /// Withdraws the partition from its takeover. If that has not begun, the partition is free at
+    /// once. Otherwise it receives no more records, but `is_led` stays true until the takeover
+    /// ends.
     pub(super) fn withdraw(&mut self) {
         self.led.take_if(|led| led.begun_at.is_none());
         if let Some(led) = &mut self.led {
@@ -139,14 +146,15 @@ impl TakeoverState {
         }
     }
 
-    /// True once after each takeover.
+    /// Returns true once after each takeover.
     pub(super) fn take_just_ended(&mut self) -> bool {
         std::mem::take(&mut self.has_just_ended)
     }
 }
 
 impl Partition {
-    /// Forgets the append machine, the queue and all responses, and waits for a takeover.
+    /// Resets the append state machine and the queue, discards all pending responses, and waits for
+    /// a takeover.
     pub(crate) fn wait_for_takeover(&mut self, order: TakeoverOrder) {
         self.renew(self.machine.config().clone());
         self.takeover.led = Some(Box::new(Led {
@@ -171,7 +179,8 @@ impl Partition {
         })
     }
 
-    /// Shows the progress as lag, and withdraws a partition whose order may be outdated.
+    /// Updates the partition's lag from the takeover's progress. Withdraws the partition if its
+    /// `TakeoverOrder` may be outdated.
     pub(crate) fn watch_takeover(&mut self, cx: &Context, effects: &mut Effects) {
         let Some(led) = &self.takeover.led else {
             return;
@@ -179,7 +188,9 @@ impl Partition {
         let reached = led.reached.load(Ordering::Relaxed);
         self.logs.destination_high_watermark = Some(reached.max(led.order.end));
 
-        // Only a fetch confirms a leader, and a prefix needs no fetch.
+        // A new source leader must confirm that it has the copied records, which only a normal
+        // fetch can do. That does not matter if the takeover only skips the offsets before the
+        // source's log start offset, because it then fetches nothing.
         let has_new_source =
             self.source.unconfirmed_since().is_some() && self.lifecycle.state().prefix().is_none();
         if cx.is_ending || has_new_source || !cx.ownership.owns(&self.name) {
@@ -190,8 +201,8 @@ impl Partition {
         }
     }
 
-    /// The real brokers have the partition back. Returns the error that pauses its takeovers, if
-    /// there is such an error.
+    /// Called when the real brokers lead the partition again. Returns the error if this takeover
+    /// has failed in a way that pauses further ones.
     pub(crate) fn end_takeover(
         &mut self,
         outcome: TakeoverOutcome,
@@ -220,8 +231,10 @@ impl Partition {
         pauses.then_some(error)
     }
 
-    /// Records the offsets that all replicas have received, and returns false if there are none. A
-    /// stop may complete without another comparison, so the history needs them now.
+    /// Updates the partition with the offsets that all replicas have received, and returns false if
+    /// there are none. This cannot wait for the next comparison of both logs: mirroring may be
+    /// stopped without one, and the stored history of mirrored offset ranges must include these
+    /// offsets.
     fn record_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
         let order = &led.order;
         let reached = led.reached.load(Ordering::Relaxed);
@@ -232,7 +245,8 @@ impl Partition {
             }
             None if outcome.result.is_ok() || reached >= order.goal => {
                 self.logs.destination_start = Some(order.goal);
-                // The epoch of removed records is not known.
+                // The log jumped without copying a batch, so the source's leader epoch before
+                // `goal` is not known.
                 Some(Served::at(order.goal, LeaderEpoch::NONE))
             }
             None => None,

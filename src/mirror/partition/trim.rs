@@ -25,12 +25,13 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
         return Duration::ZERO;
     }
 
-    // One round reads the offset that was committed before the deletion, and a later round syncs
-    // it.
+    // Consumer offset sync needs two rounds: one reads the offset that was committed before the
+    // deletion, and a later one syncs it.
     let for_rounds = groups.interval.saturating_mul(2);
 
-    // A new group gets a state record in its first sync round, so the full delay applies to its
-    // topic in time.
+    // Only topics with synced consumer offsets need the full delay. A new group is stored in the
+    // state topic in its first sync round, which is early enough to extend the shorter delay of its
+    // topic.
     if cx.parts.states.model().has_synced_offsets(&cx.name, topic) {
         for_rounds.saturating_add(groups.max_wait)
     } else {
@@ -39,7 +40,9 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
 }
 
 impl Partition {
-    /// The start that the copy should get now, if this process may remove records.
+    /// Returns the log start offset that the destination should get now, with the proof that the
+    /// deletion is safe. `None` if there is nothing to delete, or this process may not delete
+    /// records.
     pub(crate) fn trim_target(&mut self, cx: &Context) -> Option<(i64, Clearance)> {
         let recorded = self.recorded.value().state;
         let target = match self.state() {
@@ -63,7 +66,9 @@ impl Partition {
     }
 
     fn clearance_for(&self, new_start: i64) -> Option<Clearance> {
-        // A stop in a gap compares no logs, and reads the producers of the batches instead.
+        // Only records that are known to come from the mirror may be deleted. If mirroring was
+        // stopped while it was filling offsets whose records had expired on the source, the logs
+        // are not compared. The mirror then recognizes its own batches by their producer id.
         let own_batches_end = self.start_after_gap().unwrap_or(0);
         let checked_end = self.machine.acknowledged_end().max(own_batches_end);
         Destruction::Trim {
@@ -73,7 +78,8 @@ impl Partition {
         .clearance()
     }
 
-    /// True if the stop of a switch must first give the copy the start of the source.
+    /// True if a planned switch must trim the destination to the source's log start offset before
+    /// it stops mirroring this partition.
     pub(crate) fn owes_trim(&self, cx: &Context) -> bool {
         let start = self.start_at_switch(cx);
         start.and_then(|start| self.clearance_for(start)).is_some() && self.may_trim(cx)
@@ -86,15 +92,16 @@ impl Partition {
             Trim::Refused { until } => until <= Instant::now(),
         };
 
-        // A target is only valid for the owner, and for the two topics whose logs were compared.
-        // During a takeover, no broker of the destination leads the partition.
+        // A trim target is only valid while this process owns the partition, and only for the two
+        // topics whose logs were compared. A trim also needs a real leader, and there is none while
+        // truemirror itself leads the partition as a broker (a takeover).
         is_due
             && cx.ownership.owns(self.name())
             && self.has_same_topics(cx)
             && !self.takeover.is_led()
     }
 
-    /// The highest start of the source whose delay is over.
+    /// Returns the highest log start offset that the source has had for at least the trim delay.
     fn delayed_start(&mut self, cx: &Context) -> Option<i64> {
         let start = self.logs.source_start?;
         let delay = trim_delay(&self.name.topic, cx);
@@ -103,13 +110,15 @@ impl Partition {
         self.source_starts.note_response(heard_at, max_outage);
         let delayed = self.source_starts.delayed(start, heard_at, delay);
 
-        // The fillers of a gap never wait. The operator hears of the missing records in any case.
+        // Placeholders for records that expired before they were mirrored (a gap) are deleted
+        // without delay. The operator is told about the missing records in any case.
         let gap_end = self.recorded.data_loss().gap.map(|(_, end)| end);
         delayed.max(gap_end)
     }
 
-    /// True once a switch has found the source quiet, and all of its records copied. The copies then
-    /// have the results of all purged input, so no group needs that input again.
+    /// True once a planned switch has found that writes to the source have ended and all of its
+    /// records are copied. Trims need no delay then: whatever an application produced from the
+    /// deleted records has been copied too, so no group needs to read those records again.
     fn is_switching(&self, cx: &Context) -> bool {
         let switch = cx.parts.states.model().switch(&cx.name);
         switch.is_some_and(|switch| {
@@ -117,8 +126,8 @@ impl Partition {
         })
     }
 
-    /// The source's log start offset, if a switch began to stop the partition before the trim
-    /// reached it.
+    /// Returns the source's log start offset, if a planned switch began to stop mirroring the
+    /// partition before the trim reached that offset.
     fn start_at_switch(&self, cx: &Context) -> Option<i64> {
         if self.state().stop()?.is_last() {
             return None;

@@ -28,8 +28,8 @@ pub(super) use self::unfetched::{read_unfetched_ends, unfetched_ends_read};
 use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
 
-/// How often the status and gauges are updated. They account for half of the work of an idle
-/// process. A state change is published at the next tick regardless.
+/// How often the status and gauges are updated. These updates account for half of the work of an
+/// idle process. A state change is published at the next tick regardless.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The minimum interval of the summary in the log.
@@ -52,17 +52,20 @@ pub fn cluster_status(
 
 #[derive(Debug)]
 pub(super) struct Reporter {
-    /// The mirror's part of a gauge that all mirrors of the process share.
+    /// The bytes that this mirror has added to the memory gauge, which all mirrors of the process
+    /// share.
     held_bytes: i64,
     summary_at: Instant,
 }
 
-/// An idle source responds when the wait of a fetch is over, and a little later under load.
+/// Returns how long a healthy source may take to respond to a fetch. An idle source responds when
+/// the fetch's maximum wait is over, and a little later under load.
 fn long_poll(cx: &Context) -> Duration {
     cx.parts.config.fetch.max_wait.saturating_add(REPORT_EVERY)
 }
 
-/// Thousands of idle partitions are reported less often. A new state is published at once anyway.
+/// Returns the time until the next report. It is longer if there are thousands of partitions and
+/// all are idle. A new state is published at once anyway.
 pub(super) fn report_pause(partitions: &Partitions) -> Duration {
     if partitions.len() > 2_000 && partitions.iter().all(Partition::is_idle) {
         3 * REPORT_EVERY
@@ -85,7 +88,7 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
         partition.follow_unreplicated(is_noted, is_source_reachable);
         partition.update_lag(now, long_poll(cx));
         let metrics = partition.metrics();
-        // An unknown lag lies above every threshold of an alert.
+        // An unknown lag is reported as infinite, so that it exceeds the threshold of any alert.
         let lag = partition.known_lag(now);
         metrics
             .lag_seconds
@@ -168,7 +171,8 @@ impl Reporter {
     }
 }
 
-/// True if the published states are outdated. If `all_are_idle`, no partition is read.
+/// True if the published states are outdated. If `all_are_idle`, every partition is taken to be
+/// MIRRORING without looking at it.
 pub(super) fn has_new_states(partitions: &Partitions, all_are_idle: bool, cx: &Context) -> bool {
     let shown = cx.parts.status.borrow();
     let owned = shown
@@ -229,7 +233,7 @@ pub(super) fn publish(partitions: &Partitions, limits: &Limits, now: Instant, cx
     }));
 }
 
-/// The partitions of a mirror in this process, in numbers.
+/// The totals over a mirror's partitions in this process, for the summary in the log.
 #[derive(Debug, Default)]
 struct Summary {
     source_reachable: bool,
@@ -238,7 +242,7 @@ struct Summary {
     waiting: usize,
     aligning: usize,
     failed: usize,
-    /// A minimum, unless the lag is known.
+    /// Only a lower bound, unless `is_lag_known`.
     lag_records: i64,
     is_lag_known: bool,
     records_mirrored: u64,
@@ -257,8 +261,8 @@ impl Summary {
             let mirrored = partition.metrics().records_mirrored.get();
             sum.records_mirrored = sum.records_mirrored.saturating_add(mirrored);
             let lag = partition.lag_records();
-            // A partition with a backlog waits for its turn to fetch, so it is normal that it has
-            // no recent response.
+            // Only a partition without lag counts as unresponsive here. Partitions with a backlog
+            // are fetched one after another, so it is normal that they have no recent response.
             let is_silent = lag <= Some(0) && partition.source().is_silent(now, long_poll(cx));
             let waits = is_silent || !source_reachable || partition.stands_still();
 

@@ -25,7 +25,7 @@ use crate::response::{PartitionResponse, Response};
 /// truemirror asks the source which transaction is open.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// The pause between two such reads.
+/// The minimum time between two such requests for a partition.
 const READ_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub(crate) struct OpenTransactions {
     shown: BTreeSet<TopicPartition>,
 }
 
-/// A partition whose open transaction is read.
+/// A partition whose open transaction is to be looked up on the source.
 struct Query {
     tag: Tag,
     partition: TopicPartition,
@@ -42,7 +42,8 @@ struct Query {
     last_stable_offset: i64,
 }
 
-/// The wait of a copying partition, if it began at this last stable offset.
+/// Returns what is known about the wait for an open transaction, if the partition is copying and
+/// has been blocked at this last stable offset.
 fn held_back_at(partition: &Partition, offset: i64) -> Option<HeldBack<Instant>> {
     match partition.state() {
         State::Copying { held_back, .. } => held_back
@@ -52,8 +53,8 @@ fn held_back_at(partition: &Partition, offset: i64) -> Option<HeldBack<Instant>>
     }
 }
 
-/// How long a MIRRORING partition has been blocked by open transactions. It resets when the last
-/// stable offset advances.
+/// Returns since when a MIRRORING partition has been blocked by an open transaction, or `None` if
+/// it is not blocked. The time starts again when the last stable offset advances.
 fn held_back_now(partition: &Partition, now: Instant) -> Option<HeldBack<Instant>> {
     let logs = partition.logs();
     let has_open_transaction = partition.shown_state() == PartitionState::Mirroring
@@ -139,7 +140,8 @@ pub(crate) fn open_transaction_read(
     }
 }
 
-/// If the source does not report the transaction, or rejects the request, it is asked again later.
+/// Looks up the open transactions with DescribeProducers. If the source does not report a
+/// transaction, or rejects the request, it is asked again later.
 async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Response {
     let partitions: Vec<_> = queries
         .iter()

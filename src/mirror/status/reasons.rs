@@ -168,8 +168,9 @@ fn takeover(partition: &Partition, now: Instant) -> Option<Reason> {
     Reason::join([reason].into_iter().chain(filling))
 }
 
-/// The progress of a bulk fill (the fast way to fill the holes of a compacted topic), or why slower
-/// control records are used instead.
+/// The progress of a bulk fill, the fast way to fill the holes of a compacted topic with
+/// placeholder data records. If that is not possible, the reason why slower control records are
+/// used instead.
 fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason> {
     if partition.state().incomparable().is_some() {
         return None;
@@ -283,8 +284,8 @@ fn distant_source(
         return None;
     }
 
-    // This mirror has only a share of the memory. The limit of the whole process comes from the
-    // gauge.
+    // This mirror has only a share of the process's memory, but the advice is about
+    // `limits.memory`, the limit of the whole process. That value is read from its metrics gauge.
     let share_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed).max(1);
     let limit_bytes = usize::try_from(cx.parts.metrics.memory_limit_bytes.get()).unwrap_or(0);
     let limit_bytes = limit_bytes.max(share_bytes);

@@ -15,8 +15,9 @@ use crate::partition::{Partition, Partitions};
 /// thousands.
 const NAMED_AT_ONCE: usize = 20;
 
-/// True unless the copy is known to be complete, or the partition rests. A FAILED partition has its
-/// own line in the log.
+/// True if the partition has work to do, which is assumed unless its copy is known to be complete.
+/// False for one that is not meant to copy now, and for a FAILED one, whose failure is logged
+/// separately.
 fn waits(partition: &Partition, now: Instant, long_poll: Duration) -> bool {
     match partition.state() {
         State::Resting | State::Failed(_) => false,

@@ -15,7 +15,7 @@ use crate::partition::{Partition, Partitions};
 use crate::response::{PartitionResponse, Response};
 use crate::timed_cluster::TimedCluster;
 
-/// The ends in the response to a fetch are outdated after this time.
+/// The end offsets from a Fetch response count as outdated after this time.
 const OUTDATED_AFTER: Duration = Duration::from_secs(2);
 
 fn has_outdated_ends(partition: &Partition, now: Instant) -> bool {
@@ -59,7 +59,7 @@ pub(crate) fn read_unfetched_ends(partitions: &Partitions, cx: &Context, effects
 }
 
 pub(crate) fn unfetched_ends_read(partition: &mut Partition, ends: SourceEnds) {
-    // A fetch may have overtaken the request.
+    // A Fetch response with newer end offsets may have arrived since the request was sent.
     if has_outdated_ends(partition, Instant::now()) {
         partition.source_mut().set_listed_ends(Some(ends));
     }
@@ -71,7 +71,7 @@ mod tests {
     use crate::tests::{Harness, response};
 
     #[tokio::test(start_paused = true)]
-    async fn the_lag_grows_between_two_fetches() {
+    async fn the_reported_lag_grows_while_a_partition_is_not_fetched() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let lag_after_listing = |harness: &mut Harness, end| {
@@ -88,7 +88,8 @@ mod tests {
         assert_eq!(lag_after_listing(&mut harness, 900), Some((900, 890)));
         assert_eq!(harness.partition(key).unfetched(), 90);
 
-        // The source has lost its tail, and an older response comes late.
+        // The source's log now ends before the polled offset, and the response to an older poll
+        // arrives late. The fetched end offset must win.
         harness.fetched(key, response(500, 500, Vec::new()));
         assert_eq!(lag_after_listing(&mut harness, 950), Some((500, 490)));
     }

@@ -25,10 +25,12 @@ use super::offsets::{EndOffsetsError, READ_TIMEOUT};
 use super::partition::{Partition, Partitions};
 use super::response::Response;
 
-/// The requests for the ends of the source's logs that are not sent yet, by leader.
+/// Collects the requests for the source's end offsets, so that they can be sent together for each
+/// leader.
 #[derive(Debug, Default)]
 pub(super) struct Stops {
     by_leader: BTreeMap<Option<BrokerId>, Vec<(Tag, TopicPartition)>>,
+    /// Requests for the offset at which a leader epoch ends on the source.
     epochs: Vec<(Tag, EpochQuery)>,
 }
 
@@ -66,8 +68,9 @@ impl Stops {
     }
 }
 
-/// The facts for the next step of a stop. A partition that `is_in_backlog` waits for its next
-/// fetch, not for the source.
+/// Collects the facts from which the lifecycle decides the next step of a stop. `is_in_backlog`
+/// means that the partition is queued behind others for its next fetch, so an empty queue does not
+/// mean that the source is withholding records.
 pub(super) fn inputs(
     partition: &Partition,
     is_in_backlog: bool,
@@ -79,8 +82,9 @@ pub(super) fn inputs(
     let current_topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
     let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
 
-    // The control record waits until it rolls the segment, and the end of the stop waits for the
-    // cleaner.
+    // The log may still contain placeholder records that the log cleaner must remove. In that case,
+    // the control record that fences the mirror's producer is delayed until it rolls the segment,
+    // and the stop completes only after the cleaner has run.
     let has_fillers = partition.fill_stage().needs_cleaner();
     let high_watermark = if has_fillers {
         None
@@ -119,8 +123,8 @@ pub(super) fn inputs(
     }
 }
 
-/// Continues without the last records if an operator has ordered this. The records stay on the
-/// source, and the result of the stop counts them.
+/// Continues the stop without the source's last records, if an operator has ended the wait for
+/// them. The records stay on the source, and the result of the stop counts them.
 pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let waits_for_source = matches!(
         partition.state().stop(),
@@ -187,8 +191,9 @@ fn handle_source_ends(
                 cause: Cause::Diverged { offset },
             }
         }
-        // The source has lost records. The next fetch finds the offset from which both logs differ,
-        // and the WARN counts from there.
+        // The source has lost records that were already copied. The stop keeps waiting, so that the
+        // next fetch finds the offset from which both logs differ. The warning in the log counts
+        // the records from that offset.
         (Ok(ends), None)
             if partition.machine().is_positioned()
                 && ends.high_watermark < partition.machine().acknowledged_end() =>
@@ -210,7 +215,7 @@ fn handle_source_ends(
         (Err(error), _) if source_liveness::is_gone(partition, error, cx) => {
             Event::GiveUp(GiveUpReason::SourceGone)
         }
-        // The partition may have another leader.
+        // The partition may have a new leader, so refresh the metadata.
         (Err(_), _) => {
             cx.parts.source.request_refresh();
             Event::SourceUnresponsive

@@ -37,7 +37,8 @@ pub(super) fn is_dead(cx: &Context) -> bool {
     )
 }
 
-/// True if a stop goes on without the source after a request about `partition` has failed.
+/// Called after a request about `partition` has failed. Returns true if the stop should no longer
+/// wait for the source.
 pub(super) fn is_gone(partition: &Partition, error: EndOffsetsError, cx: &Context) -> bool {
     let silence = Silence {
         refused: error == EndOffsetsError::Refused,
@@ -110,8 +111,9 @@ pub(super) fn read_ends(
     }
 }
 
-/// Tells `contact` if any broker accepts a new connection. An older connection may hang although
-/// its broker is back.
+/// Tries a new connection to any broker, and marks the source as reachable in `contact` if that
+/// succeeds. An older connection may hang although its broker is back. Returns the error to report
+/// for the end offsets that could not be read.
 async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> EndOffsetsError {
     match tokio::time::timeout(TIMEOUT, cluster.any(Lane::Probe)).await {
         Ok(Ok(connection)) => {

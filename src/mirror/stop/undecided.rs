@@ -55,7 +55,7 @@ pub(crate) fn read_undecided(
     effects.send_for(tag, read.map(PartitionResponse::Undecided));
 }
 
-/// `undecided` is missing if the source did not respond.
+/// Handles the result of `read_undecided`. `undecided` is `None` if the source did not respond.
 pub(crate) fn undecided_read(
     partition: &mut Partition,
     undecided: Option<Undecided>,
@@ -67,7 +67,8 @@ pub(crate) fn undecided_read(
     };
 
     let event = match undecided {
-        // The source has responded during this stop, so it gets the full timeout.
+        // The source responded earlier during this stop, so it is not dead. Keep trying until the
+        // full timeout for the last records has passed.
         None if since.elapsed() < RECORDS => Event::SourceUnresponsive,
         None => Event::GiveUp(GiveUpReason::Undecided),
         Some(undecided) => {

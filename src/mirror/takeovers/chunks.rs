@@ -1,8 +1,8 @@
 //! Packs the source's batches into *chunks*, the bytes that followers fetch during a takeover.
 //!
-//! In a takeover, truemirror briefly leads a destination partition as a broker. Followers accept
-//! offset gaps, so the chunks contain the same committed records as ordinary appends would, but
-//! need no fillers for the offsets in between.
+//! In a takeover, truemirror briefly leads a destination partition as a broker. Followers accept a
+//! log that skips offsets. So the chunks contain the same committed records as ordinary appends
+//! would, but need no placeholders for the offsets without records (*holes*) in between.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,7 +21,8 @@ use truemirror_wire::records::{Record, RecordsError, is_abort_marker};
 
 use crate::response::Served;
 
-/// A follower appends a chunk to one segment, and the index of a segment has offsets of 31 bits.
+/// The maximum range of offsets in a chunk. A follower appends a chunk to one segment, and a
+/// segment's index stores relative offsets in 31 bits.
 const CHUNK_OFFSETS: i64 = (1 << 31) - 2;
 
 /// Why a batch of the source cannot go into a chunk.
@@ -54,17 +55,18 @@ impl fmt::Display for ChunkError {
     }
 }
 
-/// The chunks of one partition, from the end of its copy on.
+/// The chunks of one partition, starting at the end of the destination's log.
 #[derive(Debug)]
 pub(super) struct Chunks {
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
     limits: RecodeLimits,
-    /// Only a chunk with a single batch is larger.
+    /// The size limit of a chunk. Only a chunk with a single batch may exceed it.
     chunk_bytes: usize,
-    /// The next offset to read at the source. It is ahead of `sum` by a hole.
+    /// The next offset to read at the source. It is ahead of `sum.end_offset` if a hole follows the
+    /// last batch.
     reading: Reading,
-    /// All batches so far.
+    /// The totals of all batches so far.
     sum: Served,
     max_timestamp: i64,
     open: Option<OpenChunk>,
@@ -108,20 +110,21 @@ impl Chunks {
         self.sum
     }
 
-    /// The next chunk, and the sum of all batches up to its end.
+    /// Removes and returns the next complete chunk, with the totals of all batches up to its end.
     pub(super) fn pop(&mut self) -> Option<(BytesMut, Served)> {
         self.ready.pop_front()
     }
 
-    /// Adds the batches of a response. After an error, the earlier batches are kept. The append
-    /// path then hits the same error, and reports it.
+    /// Adds the batches of a Fetch response. After an error, the earlier batches are kept. Normal
+    /// mirroring hits the same error after the takeover, and reports it.
     pub(super) fn take(
         &mut self,
         batches: &[RawBatch],
         aborted: Vec<(ProducerId, i64)>,
     ) -> Result<(), ChunkError> {
         let outcome = self.add_visible(batches, aborted);
-        // A slice would keep the whole response in memory.
+        // Closing the chunk copies its bytes. An open chunk consists of slices of the response,
+        // which would keep the whole response in memory.
         self.close();
         outcome
     }
@@ -184,8 +187,9 @@ impl Chunks {
         }
     }
 
-    /// Ends the hole after the last batch with a control record. A log can only end with a batch,
-    /// and kafka-go misreads a log that ends with an empty one.
+    /// If a hole follows the last batch, adds a control record at the hole's last offset, so that
+    /// the log reaches the end of the hole. A log can only end with a batch, and an empty batch
+    /// will not do, because kafka-go misreads a log that ends with one.
     pub(super) fn end_hole(&mut self) -> Result<(), ChunkError> {
         if self.reading.offset <= self.sum.end_offset {
             return Ok(());
@@ -201,7 +205,8 @@ impl Chunks {
         let offset = self.reading.offset.saturating_sub(1);
         let abort = Record {
             offset,
-            // A later time would lead a lookup by time to this record.
+            // Reuse the last batch's timestamp. With a later one, an offset lookup by timestamp
+            // could return this control record.
             timestamp: self.max_timestamp,
             key: Some(Bytes::from_static(&[0; 4])),
             value: Some(Bytes::from_static(&[0; 6])),
@@ -220,7 +225,8 @@ impl Chunks {
         let end_offset = header.end_offset();
         let size = header.size_bytes;
 
-        // A follower checks no size, but fails for a batch that is larger than a segment.
+        // A follower does not check the size limit, but fails on a batch that is larger than a
+        // segment. So the limit is enforced here.
         if size > self.limits.batch_bytes {
             return Err(ChunkError::TooLarge { offset, size });
         }
@@ -297,8 +303,8 @@ mod tests {
         Chunks::new(reading, OURS.0, OURS.1, limits, chunk_bytes)
     }
 
-    /// A batch of the source. The time of each record is its offset, unless the broker has set the
-    /// time 99.
+    /// Builds a batch of the source. Each record's timestamp equals its offset. With LogAppendTime,
+    /// the batch has the broker's timestamp 99.
     fn batch(offsets: &[i64], flags: i16) -> RawBatch {
         let record = |offset: &i64| Record {
             offset: *offset,
@@ -319,7 +325,7 @@ mod tests {
         encode_raw_batch(&records, offsets[0], &options).unwrap()
     }
 
-    /// The batches of each chunk. The walk checks their checksums.
+    /// Returns the batches of each chunk. Parsing them also verifies their checksums.
     fn served(chunks: &mut Chunks) -> Vec<Vec<RawBatch>> {
         let walk = |(bytes, sum): (BytesMut, Served)| {
             let batches = Batches::new(bytes.freeze(), usize::MAX).map(Result::unwrap);
@@ -368,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_fits_into_one_segment() {
+    fn batches_for_followers_are_split_into_chunks_that_fit_one_segment() {
         let size = batch(&[0], 0).header.size_bytes;
         for (offsets, chunk_bytes, lengths) in [
             (vec![1, 5, 9], size * 3, vec![3]),
@@ -387,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_at_the_end_gets_a_control_record() {
+    fn trailing_offsets_without_records_end_with_a_control_record() {
         let marker = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
         let mut chunks = chunks(0, 1 << 20);
         chunks

@@ -1,8 +1,9 @@
 //! Fetches from the source during a *takeover*, in which truemirror briefly leads destination
 //! partitions as a broker and serves records directly to their followers.
 //!
-//! A *feed* reads one partition and passes its records on in chunks. On any error it simply ends:
-//! normal mirroring resumes afterwards, hits the same error and reports it.
+//! A *feed* reads one partition and passes its records on in chunks, leaving out the offsets
+//! without records (*holes*). On any error it simply ends: normal mirroring resumes afterwards,
+//! hits the same error and reports it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -36,27 +37,29 @@ use crate::partition::{Partition, RecordsOrder};
 use crate::rate_limit::SharedPace;
 use crate::response::Served;
 
-/// The smallest segment of Kafka 4 has twice this size.
+/// The maximum size of a chunk. A chunk must fit into one segment, and the smallest segment that
+/// Kafka 4 allows is twice this size.
 const CHUNK_BYTES: usize = 512 << 10;
 
 /// The maximum number of chunks that wait for the followers. Their memory has a limit too.
 const QUEUED_CHUNKS: usize = 32;
 
-/// More memory does not make a feed faster.
+/// The most memory that one feed uses. More would not make it faster.
 const FEED_BYTES_AT_MOST: usize = 32 << 20;
 
-/// Clients of the destination wait during a takeover, so a takeover does not wait for the source
-/// for longer.
+/// The timeout of a fetch. It is short because the destination's clients are blocked during a
+/// takeover.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A hole that takes this long to read is ended, so that the end of the takeover does not lose the
-/// work.
+/// If a feed has read only a hole for this long, it writes a control record at the offset reached.
+/// Otherwise that progress would be lost when the takeover ends.
 const LONG_HOLE: Duration = Duration::from_secs(5);
 
 /// The pause after a response without partitions. A quota causes such a response.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The fetchers of the append path count their lanes from 1.
+/// The connection to a source broker that feeds use. Normal mirroring numbers its fetch connections
+/// from 1, so this one is free.
 const LANE: Lane = Lane::Fetch(0);
 
 /// Why a Fetch has no response. All feeds of the request get this error.
@@ -109,20 +112,20 @@ impl From<ChunkError> for FeedError {
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) partition: TopicPartition,
-    /// For each chunk that was passed on, the sum of all batches up to its end.
+    /// For each chunk that was passed on, the totals of all batches up to its end.
     pub(super) served: Vec<Served>,
     pub(super) error: Option<FeedError>,
     topic_id: TopicId,
     order: RecordsOrder,
     chunks: Chunks,
-    /// The last stable offset of the first response. A busy source would otherwise make each
-    /// takeover as long as possible.
+    /// The offset at which the feed ends: the last stable offset of the first response. Without a
+    /// fixed end, a busy source would make each takeover last as long as it is allowed to.
     until: Option<i64>,
     has_ended: bool,
     /// Dropping it tells the takeover that no more chunks come.
     sender: Option<mpsc::Sender<Chunk>>,
     sent_at: Instant,
-    /// The bytes that the chunks may take until the followers have them.
+    /// Limits the total size of the chunks that the followers have not fetched yet.
     memory: Arc<Semaphore>,
     memory_bytes: usize,
     /// The maximum size of the partition's records in a response.
@@ -171,8 +174,8 @@ impl Feed {
         (feed, receiver)
     }
 
-    /// The entry has the epoch of the leader that confirmed the copy, so any other leader rejects
-    /// it.
+    /// Builds this partition's entry in a Fetch request. It carries the epoch of the source leader
+    /// that has confirmed the copied records, so any other leader rejects it.
     fn fetch_entry(&self, partition_bytes: usize) -> Wanted {
         let reading = self.chunks.reading();
         let bytes = partition_bytes.min(self.fetch_bytes);
@@ -216,7 +219,8 @@ impl Feed {
         }
 
         let sum = self.chunks.sum();
-        // A takeover that leaves the log as it was would be repeated.
+        // No record was found, so the log must at least advance over the hole. Otherwise the
+        // takeover would leave the log unchanged, and the same takeover would be started again.
         let is_only_hole = sum.bytes == 0;
         if is_only_hole && self.has_ended {
             self.chunks.skip_to(&self.order.after_hole);
@@ -233,7 +237,7 @@ impl Feed {
         while let Some(sender) = self.sender.clone()
             && let Some((bytes, sum)) = self.chunks.pop()
         {
-            // A larger batch goes alone.
+            // A chunk that exceeds the memory limit takes all of the memory, so it is sent alone.
             let needed = u32::try_from(bytes.len().min(self.memory_bytes)).unwrap_or(u32::MAX);
             let is_sent = match Arc::clone(&self.memory).acquire_many_owned(needed).await {
                 Ok(memory) => {
@@ -287,7 +291,8 @@ impl Source {
         }
     }
 
-    /// Runs until all feeds have ended. Cancel safe: each feed keeps the list of its chunks.
+    /// Fetches until all feeds have ended. This is cancel safe, because each feed keeps the list of
+    /// the chunks that it has passed on.
     pub(super) async fn read(&self, feeds: &mut [Feed]) {
         let mut by_broker: BTreeMap<BrokerId, VecDeque<&mut Feed>> = BTreeMap::new();
         for feed in feeds {
@@ -302,8 +307,8 @@ impl Source {
         join_all(readers).await;
     }
 
-    /// A request names the feeds whose chunks are all passed on, so a partition with slow followers
-    /// delays no other partition.
+    /// Fetches for the feeds of one source broker. Each request includes only the feeds that have
+    /// passed on all their chunks, so a partition with slow followers delays no other partition.
     async fn read_broker(&self, broker: BrokerId, mut ready: VecDeque<&mut Feed>) {
         let mut delivering = FuturesUnordered::new();
         let mut request_bytes = CHUNK_BYTES;
@@ -330,7 +335,8 @@ impl Source {
                 }
             };
 
-            // A response must arrive well within the timeout, also over a slow link.
+            // Adapt the request size so that a response arrives well within the timeout, even over
+            // a slow link.
             if took < FETCH_TIMEOUT / 8 {
                 request_bytes = request_bytes.saturating_mul(2);
             } else if took > FETCH_TIMEOUT / 2 {
@@ -342,7 +348,8 @@ impl Source {
         }
     }
 
-    /// Lowers `request_bytes` to the limits of memory and rate.
+    /// Builds the next Fetch request. It first lowers `request_bytes` to what the feeds' memory and
+    /// the rate limits allow.
     fn request(&self, feeds: &[&mut Feed], request_bytes: &mut usize) -> Request {
         let memory_bytes: usize = feeds.iter().map(|feed| feed.fetch_bytes).sum();
         let bytes = self.fetch_pace.request_bytes(*request_bytes);
@@ -390,8 +397,9 @@ impl Source {
         (response, took)
     }
 
-    /// Returns the feeds that have advanced or ended. A broker fills its response in the order of
-    /// the request, so the other feeds go to the front of `ready`.
+    /// Hands each feed its part of the response, and returns the feeds that have advanced or ended.
+    /// The others go to the front of `ready`, because a broker fills its response in the order of
+    /// the request, so they are served first next time.
     fn take<'f>(
         &self,
         response: Result<FetchOutcome, NoResponse>,

@@ -1,7 +1,7 @@
 //! Schedules a mirror's *takeovers*. In a takeover, truemirror briefly joins the destination
 //! cluster as a broker and leads some partitions, so that their logs can skip offsets without
-//! fillers. A partition either *jumps* to a new log start offset, or is fed records from the
-//! source.
+//! records, instead of filling them with placeholders (*fillers*). A partition either *jumps* to a
+//! new log start offset, or gets records from the source through a *feed*.
 //!
 //! This module batches the waiting partitions and runs one [`takeover`](truemirror_takeover) at a
 //! time. A *tidy* hands back the partitions that a crashed process was leading.
@@ -36,15 +36,15 @@ use super::partition::{BegunOrder, Partition, Partitions, RecordsOrder, Takeover
 use super::rate_limit::SharedPace;
 use super::response::{Response, TakeoverOutcome};
 
-/// The partitions of a topic ask for their takeover at almost the same time. They share a takeover
-/// if the first partition waits this long.
+/// How long the first waiting partition delays its takeover. The partitions of a topic ask at
+/// almost the same time, so they can then share one takeover.
 const GATHER: Duration = Duration::from_millis(300);
 
-/// The longest time for which the partitions are available to clients between two takeovers.
+/// The longest deliberate pause between two takeovers, in which clients can use the partitions.
 const LONGEST_REST: Duration = Duration::from_secs(5);
 
-/// The shortest pause after a takeover with an error. The longest is twice this time, so that two
-/// processes do not collide again.
+/// The shortest pause after a failed takeover. The actual pause is random, up to twice this time,
+/// so that two processes do not collide again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The pause between two attempts to give back the partitions of a dead process.
@@ -53,8 +53,8 @@ const TIDY_PAUSE: Duration = Duration::from_secs(2);
 /// Replaces [`TIDY_PAUSE`] after a rejection.
 const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
 
-/// True if the partition's next offsets without records are left to a takeover, now or soon. Then
-/// no filler may go out.
+/// Returns true if a takeover will skip the partition's next offsets without records, now or soon,
+/// so that no filler may be appended. Requests that takeover if the partition is ready.
 pub(crate) fn delays_appends(
     partition: &mut Partition,
     cx: &Context,
@@ -72,7 +72,8 @@ pub(crate) fn delays_appends(
     }
 
     let reached = partition.machine().acknowledged_end();
-    // Such a prefix is never appended. It waits until the partition may lead.
+    // The offsets before the source's log start offset (the prefix) are never filled by appends if
+    // there are more than `prefix_limit`. The partition waits until a takeover is possible.
     let is_above_limit = partition.state().prefix().is_some_and(|prefix| {
         prefix.end_offset.saturating_sub(reached) > fill.prefix_limit
             && partition.fill_stage() != FillStage::Prefix
@@ -81,7 +82,8 @@ pub(crate) fn delays_appends(
         return false;
     }
 
-    // An append in flight or a comparison comes first. Its end brings the partition here again.
+    // An append in flight or a comparison of both logs must complete first. This function is called
+    // again when it has.
     let Some(end) = partition.machine().cursor() else {
         return true;
     };
@@ -116,20 +118,22 @@ fn order_for(
 
     let queue = partition.queue();
     let logs = partition.logs();
-    // A stop reads undecided records with its own list of transactions, and a fill with a stage
-    // must end as it has begun.
+    // Two cases need ordinary appends. Records beyond the last stable offset, which are copied for
+    // a switch or failover, are filtered with their own list of transactions. And a fill that has
+    // begun with placeholder data records must be completed the same way.
     if partition.undecided().is_some() || partition.fill_stage() != FillStage::None {
         return None;
     }
 
     let hole = queue.next_hole().filter(|hole| hole.first_offset == end)?;
-    // Deleted records after the hole are not recorded as a gap yet.
+    // The source has deleted the records up to `start`. Jump no further than the end of the known
+    // hole, because the loss of later records is not yet stored in the state topic.
     if let Some(start) = logs.source_start.filter(|start| *start > end) {
         return jump(start.min(hole.end_offset));
     }
 
-    // A feed would serve the rest of a transaction whose beginning an interrupted stop has left
-    // out.
+    // An interrupted attempt to stop mirroring may have skipped the first records of a transaction.
+    // A feed does not know that, and would copy the rest of the transaction.
     if queue.leaves_out_from(end) {
         return None;
     }
@@ -151,11 +155,12 @@ fn order_for(
     })
 }
 
-/// True if no replica's log is changing, and this process may change it. It is checked on every
-/// tick.
+/// True if the partition's takeover can begin: no replica's log is changing, and this process may
+/// change it. This is checked on every tick.
 fn is_ready(partition: &Partition, cx: &Context) -> bool {
     let name = partition.name();
-    // Only a partition that knows its position can fix the goal of its stop.
+    // If mirroring is being stopped, the partition must first determine up to which offset it still
+    // copies. It needs its append position for that, which a takeover resets.
     let lacks_goal = matches!(
         partition.state().stop(),
         Some(Stop::CatchUp(CatchUp {
@@ -175,7 +180,7 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
         && cx.ownership.owns(name)
 }
 
-/// The task that has the broker id, or waits for it.
+/// The task that is registered under truemirror's broker id, or is waiting to register.
 #[derive(Debug)]
 enum Running {
     Leading {
@@ -197,19 +202,21 @@ struct NextMembers {
 #[derive(Debug)]
 pub(super) struct Takeovers {
     source: Source,
-    /// In the order of their arrival. Some of them may have withdrawn.
+    /// The partitions that wait for a takeover, in order of arrival. Some may have withdrawn.
     waiting: VecDeque<PartitionKey>,
     /// No takeover begins before this time.
     begin_at: Instant,
-    /// After a takeover that has caught up, clients get their partitions until this time, and
-    /// further partitions gather.
+    /// After a short takeover that left no partition waiting, the next one with records is delayed
+    /// until this time. Meanwhile clients can use the partitions, and more partitions can queue up.
     rest_until: Instant,
     running: Option<Running>,
-    /// The memory of the feeds, and its size.
+    /// The memory reserved for the feeds, and its size in bytes.
     reserved: Option<(Reservation, usize)>,
-    /// An earlier process may have left its registration, which no partition shows.
+    /// An earlier process may have left truemirror's broker id registered. The metadata of the
+    /// partitions would not reveal that.
     may_be_registered: bool,
-    /// The replicas of the partitions may have changed since none of them was on the broker id.
+    /// A partition may have a replica on truemirror's broker id. Set whenever replicas may have
+    /// changed, and cleared when the metadata shows no such replica.
     may_have_leftovers: bool,
     /// A tidy has ended since the last takeover, with or without success.
     is_tidied: bool,
@@ -220,7 +227,7 @@ pub(super) struct Takeovers {
 }
 
 impl Takeovers {
-    /// The feeds share the rate limits of the fetchers and of the lanes.
+    /// The feeds count against the same fetch and append rate limits as normal mirroring.
     pub(super) fn new(fetch_pace: SharedPace, append_pace: SharedPace, cx: &Context) -> Self {
         Self {
             source: Source::new(fetch_pace, append_pace, cx),
@@ -254,7 +261,7 @@ impl Takeovers {
         self.waiting.push_back(key);
     }
 
-    /// The destination has new metadata, or this process has new partitions.
+    /// Called when the destination has new metadata, or this process has new partitions.
     pub(super) fn replicas_changed(&mut self) {
         self.may_have_leftovers = true;
     }
@@ -264,8 +271,8 @@ impl Takeovers {
         effects.wake_at(self.begin_at, Timer::Takeover);
     }
 
-    /// Watches the partitions that wait or are led, and begins the next takeover or tidy if it is
-    /// due.
+    /// Updates the partitions that wait for a takeover or are in one, and begins the next takeover
+    /// or tidy if it is due.
     pub(super) fn advance(
         &mut self,
         partitions: &mut Partitions,
@@ -290,8 +297,9 @@ impl Takeovers {
             Some(Running::Tidy) => {}
             None => {
                 self.tidy(takeover, partitions, cx, effects);
-                // A takeover fails for a partition that is not given back yet. If a tidy does not
-                // change that, these failures let appends take over.
+                // A takeover fails for a partition that an earlier one has not handed back, so a
+                // tidy runs first. Takeovers wait for only one tidy: if it does not help, they
+                // fail, and the partition falls back to appending fillers.
                 let awaits_tidy = self.is_running() || self.may_have_leftovers && !self.is_tidied;
                 if self.waiting.is_empty() {
                     self.reserved = None;
@@ -303,7 +311,8 @@ impl Takeovers {
         }
     }
 
-    /// Jumps take only a moment, so they do not wait in a takeover with records.
+    /// Chooses the partitions of the next takeover. Jumps take only a moment, so they get a
+    /// takeover of their own instead of waiting for partitions that copy records.
     fn next_members(
         &mut self,
         partitions: &Partitions,
@@ -333,7 +342,8 @@ impl Takeovers {
         });
         let bytes = *bytes;
 
-        // The shares of the fetchers have shrunk. Their queues follow within a second or so.
+        // The reservation has reduced the memory left for normal fetching. Wait until the queues
+        // have shrunk accordingly, which takes about a second.
         if !memory.is_within_limit() {
             return NextMembers::default();
         }
@@ -411,8 +421,8 @@ impl Takeovers {
         });
     }
 
-    /// Whatever the outcome, each partition of the takeover reads the end of its log again, and
-    /// compares it.
+    /// Called when a takeover has ended. Whatever the outcome, each of its partitions reads its log
+    /// end offset again, and compares its log with the source's.
     pub(super) fn ended(
         &mut self,
         mut outcomes: BTreeMap<TopicPartition, TakeoverOutcome>,
@@ -472,8 +482,9 @@ impl Takeovers {
         self.pause(pause, effects);
     }
 
-    /// Gives back the partitions that have a replica on the broker id. A live process keeps its
-    /// partitions, because it has the registration.
+    /// Starts a tidy if needed, to hand back the partitions that have a replica on truemirror's
+    /// broker id. This cannot disturb another process's running takeover: a tidy must register the
+    /// broker id first, which fails while that process is alive.
     fn tidy(
         &mut self,
         takeover: &Takeover,
@@ -503,7 +514,7 @@ impl Takeovers {
         effects.send(async move { Response::Tidied(task.join_next().await.and_then(Result::ok)) });
     }
 
-    /// `outcome` is missing if the task has panicked.
+    /// Called when a tidy has ended. `outcome` is `None` if its task panicked.
     pub(super) fn tidied(
         &mut self,
         outcome: Option<Result<(), TakeoverError>>,
@@ -566,7 +577,7 @@ fn waiting_order(partitions: &Partitions, key: PartitionKey) -> Option<&Takeover
     partitions.get(key)?.takeover().waiting()
 }
 
-/// One takeover. The feeds run until the real brokers have the partitions back.
+/// Runs one takeover. The feeds run until the real brokers have the partitions back.
 async fn lead(
     takeover: Takeover,
     loads: Vec<Load>,

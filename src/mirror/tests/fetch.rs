@@ -1,5 +1,6 @@
 //! Tests how a mirror handles Fetch responses from the source: errors, truncated logs, offsets
-//! without records (holes and gaps), and partitions that are catching up (backlogs).
+//! without visible records (*holes*), records that expired before they were mirrored (*gaps*), and
+//! partitions that are catching up (*backlogs*).
 
 #![cfg(test)]
 
@@ -36,7 +37,7 @@ async fn an_epoch_unknown_to_the_source_leader_triggers_a_comparison_not_a_failu
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_fetch_after_a_gap_sends_no_last_fetched_epoch() {
+async fn the_fetch_after_expired_source_records_sends_no_last_fetched_epoch() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     harness.lead(Side::Source, 1, 2);
@@ -75,7 +76,7 @@ async fn only_a_broker_that_has_the_partition_shows_that_the_source_is_reachable
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gap_is_recorded_before_it_is_filled() {
+async fn expired_offsets_are_saved_in_the_state_topic_before_placeholders_fill_them() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let offset = harness.partition(key).queue().reading().offset;
@@ -94,14 +95,14 @@ async fn a_gap_is_recorded_before_it_is_filled() {
     assert!(harness.partition(key).machine().is_filling());
 }
 
-/// The offsets to fill next: first and end.
+/// Returns the first offset and the end offset of the next hole to fill.
 fn hole(harness: &mut Harness, key: PartitionKey) -> Option<(i64, i64)> {
     let hole = harness.partition(key).queue().next_hole()?;
     Some((hole.first_offset, hole.end_offset))
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_fetch_is_not_treated_as_a_hole_until_a_later_batch_arrives() {
+async fn offsets_count_as_empty_only_once_a_later_batch_arrives_not_after_an_empty_fetch() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     for _ in 0..20 {
@@ -185,13 +186,13 @@ fn with(first: i64, end: i64) -> FetchOutcome {
     }
 }
 
-/// The source responds to the request for a backlog that begins at offset 20.
+/// Delivers the source's response to a catch-up fetch that began at offset 20.
 fn end_fetch(harness: &mut Harness, key: PartitionKey, outcome: FetchOutcome) {
     harness.fetch_ended(key, (Lane::Fetch(99), Duration::from_secs(1)), 20, outcome);
 }
 
 #[tokio::test(start_paused = true)]
-async fn backlog_fetches_are_subject_to_back_off_but_small_long_poll_responses_are_not() {
+async fn catch_up_fetches_yield_to_a_slow_destination_but_small_long_poll_responses_do_not() {
     for is_backlog in [false, true] {
         let mut harness = Harness::new();
         let key = harness.mirroring(20);
@@ -224,7 +225,7 @@ async fn a_long_queue_counts_as_a_backlog_until_it_is_empty() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopping_partition_is_exempt_from_back_off() {
+async fn a_partition_that_is_being_stopped_is_not_throttled_for_a_slow_destination() {
     let mut harness = Harness::new();
     let key = harness.mirroring(20);
     end_fetch(&mut harness, key, with(20, 40));
@@ -233,7 +234,7 @@ async fn a_stopping_partition_is_exempt_from_back_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_stays_in_the_backlog_while_it_advances_and_still_lags() {
+async fn a_partition_keeps_using_catch_up_fetches_while_it_advances_and_still_lags() {
     let empty = response(40, 40, Vec::new());
     for (outcome, stays) in [(with(20, 30), true), (with(20, 40), false), (empty, false)] {
         let mut harness = Harness::new();
@@ -259,7 +260,7 @@ async fn queue_entries_count_against_the_memory_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn backlogs_leave_memory_for_long_polls() {
+async fn catch_up_fetches_leave_memory_for_long_polls() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let memory = &mut harness.mirror.memory;
@@ -294,7 +295,7 @@ async fn a_lower_leader_epoch_is_accepted_only_after_the_higher_one_stops_appear
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_fillers_of_another_mirror_are_not_copied() {
+async fn placeholder_records_that_another_mirror_wrote_to_the_source_are_not_copied() {
     use truemirror_wire::fillers::{FillOptions, Part, fill};
     let hole = [Part::Hole {
         end_offset: 20,

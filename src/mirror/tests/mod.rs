@@ -94,7 +94,8 @@ impl Harness {
         Self::with_session(Duration::from_secs(3600))
     }
 
-    /// With a zero session timeout, the process never holds the lease on its partitions.
+    /// Creates a harness with this group session timeout. If it is zero, the last heartbeat is
+    /// always too old, so the process can never be sure that it still owns its partitions.
     pub(super) fn with_session(session_timeout: Duration) -> Self {
         let cluster = |side| {
             let options = ClusterOptions::new(side, vec!["nowhere:9092".to_owned()]);
@@ -145,8 +146,8 @@ impl Harness {
         }
     }
 
-    /// The group assigns the partition to this process. The state topic has `state`, preceded by
-    /// `previous_state`.
+    /// Assigns the partition to this process, as the group would. Its stored state is `state`,
+    /// preceded by `previous_state`.
     pub(super) fn own(
         &mut self,
         previous_state: PartitionState,
@@ -166,7 +167,7 @@ impl Harness {
         key
     }
 
-    /// A partition that is MIRRORING, at the offset `cursor`.
+    /// Sets up a partition that is MIRRORING, with `cursor` as the next offset to append.
     pub(super) fn mirroring(&mut self, cursor: i64) -> PartitionKey {
         let key = self.own(PartitionState::LogTruncation, PartitionState::Mirroring);
         self.step(key, PartitionAction::Reconcile);
@@ -206,7 +207,7 @@ impl Harness {
         self.with(key, |_, _, effects| effects.schedule(key, step));
     }
 
-    /// Changes the partition's value in the state topic, without a step.
+    /// Changes the partition's view of its stored state, without running any resulting action.
     pub(super) fn record(&mut self, key: PartitionKey, change: impl FnOnce(&mut PartitionValue)) {
         let recorded = self.partition(key).recorded_mut();
         let mut value = recorded.value().clone();
@@ -214,7 +215,7 @@ impl Harness {
         recorded.read(value);
     }
 
-    /// The coordinator responds to a write.
+    /// Delivers the response to a write to the state topic.
     pub(super) fn written(
         &mut self,
         key: PartitionKey,
@@ -228,14 +229,14 @@ impl Harness {
         }]));
     }
 
-    /// A response about the partition arrives. No request follows yet.
+    /// Delivers a response about the partition, without letting the mirror send its next requests.
     pub(super) fn respond(&mut self, key: PartitionKey, response: PartitionResponse) {
         let tag = self.partition(key).tag();
         self.mirror
             .handle(Response::Partitions(vec![(tag, response)]));
     }
 
-    /// The destination's leader reports its log end offset.
+    /// Delivers the log end offset from the destination's leader.
     pub(super) fn end_read(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
         let tag = partition.tag();
@@ -248,8 +249,8 @@ impl Harness {
         self.handle(Response::LogEnds(vec![(tag, Some(read))]));
     }
 
-    /// A machine that has just been started finds that the destination's log ends at `end`, and
-    /// that both logs agree up to there.
+    /// Takes a newly started partition through its startup: it finds that the destination's log
+    /// ends at `end`, and that both logs agree up to there.
     pub(super) fn align(&mut self, key: PartitionKey, end: i64) {
         self.mirror.work();
         self.end_read(key, end);
@@ -258,7 +259,8 @@ impl Harness {
         self.agree(key, end);
     }
 
-    /// The destination's log has not changed, and equals the source's up to `end`.
+    /// Delivers the responses which show that the destination's log has not changed, and equals the
+    /// source's up to `end`.
     pub(super) fn agree(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
         let tag = partition.tag();
@@ -286,12 +288,14 @@ impl Harness {
         assert_eq!(self.partition(key).machine().cursor(), Some(end));
     }
 
-    /// Begins to fill the next hole. The lanes of a harness never connect, so they do not do it.
+    /// Begins to fill the next range of offsets without records (a *hole*). The mirror normally
+    /// does that once it is connected to the destination's leader, which never happens in the
+    /// harness.
     pub(super) fn fill(&mut self, key: PartitionKey) {
         self.with(key, append::holes::fill);
     }
 
-    /// Like `fill`, and the destination reports that its log ends just before the hole.
+    /// Like `fill`, and then reports that the destination's log ends just before the hole.
     pub(super) fn begin_fill(&mut self, key: PartitionKey) {
         let hole = self.partition(key).queue().next_hole().unwrap();
         self.fill(key);
@@ -299,7 +303,7 @@ impl Harness {
         self.end_read(key, hole.first_offset);
     }
 
-    /// The source's leader responds to the long poll.
+    /// Delivers the source leader's response to the partition's long-polling fetch.
     pub(super) fn fetched(&mut self, key: PartitionKey, outcome: FetchOutcome) {
         let offset = self.partition(key).queue().reading().offset;
         let lane = self.poll(key).0;
@@ -329,7 +333,7 @@ impl Harness {
         self.handle(Response::Fetched(Box::new(end)));
     }
 
-    /// The destination's leader responds to a request of control batches.
+    /// Delivers the destination leader's response to the control batches that fill a hole.
     pub(super) fn filled(&mut self, key: PartitionKey, response: FillResponse) {
         let partition = self.partition(key);
         let tag = partition.tag();
@@ -374,7 +378,7 @@ impl Harness {
 
     /// Runs the next job for a worker, and returns its result.
     pub(super) fn job_result(&mut self) -> Option<Response> {
-        // A poll may end before it has reached all requests.
+        // One poll may return before it has polled all pending futures, so try repeatedly.
         let mut responses =
             (0..100).filter_map(|_| self.mirror.effects.next_response().now_or_never().flatten());
         responses.find(|response| {
@@ -422,7 +426,8 @@ impl Harness {
         self.with(key, |partition, cx, _| partition.lane(cx).unwrap())
     }
 
-    /// The partitions of the partition's lane that have no backlog, and whether the lane is empty.
+    /// Looks at the append queue of the partition's connection to the destination. Returns its
+    /// partitions that are not catching up, and whether the whole queue is empty.
     pub(super) fn listed(&mut self, key: PartitionKey) -> (Vec<PartitionKey>, bool) {
         let lane = self.lane(key);
         self.mirror.appenders.listed(lane)

@@ -1,5 +1,6 @@
 //! Tests that a process writes to a partition only while it owns it: when the group revokes and
-//! reassigns the partition, and when the lease that heartbeats renew expires.
+//! reassigns the partition, and when its *lease* expires. The lease is the time after a successful
+//! group heartbeat in which the process can be sure that its partitions have not moved.
 
 #![cfg(test)]
 
@@ -7,7 +8,7 @@ use super::*;
 use crate::ownership::AppendPermission;
 
 #[tokio::test(start_paused = true)]
-async fn a_write_permit_is_revoked_by_a_lost_lease_a_restart_or_a_reassignment() {
+async fn pending_writes_are_cancelled_by_lost_group_contact_a_restart_or_a_reassignment() {
     let ends: [fn(&mut Harness, PartitionKey); 5] = [
         // The mirror has not seen the new membership yet.
         |harness, _| {
@@ -32,15 +33,15 @@ async fn a_write_permit_is_revoked_by_a_lost_lease_a_restart_or_a_reassignment()
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_lease_a_process_only_continues_its_own_appends() {
+async fn with_an_overdue_heartbeat_a_process_may_only_continue_its_own_appends() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     assert_eq!(
         harness.mirror.cx.ownership.append_permission(),
         AppendPermission::All
     );
-    // The machine has read its sequence from the broker, so another process may have written the
-    // last batch.
+    // The partition has read its sequence number from the broker instead of appending, so another
+    // process may have written the last batch.
     assert!(
         !harness
             .partition(key)
@@ -87,8 +88,10 @@ async fn a_partition_reassigned_before_its_revocation_completes_resumes_mirrorin
 }
 
 #[tokio::test(start_paused = true)]
-async fn recover_is_undone_only_by_a_topic_failure_that_comes_after_it() {
-    // The recover has state epoch 5. It may overtake the owner's write of the new reason.
+async fn the_recover_command_is_undone_only_by_a_topic_failure_that_comes_after_it() {
+    // `truemirror recover` writes state epoch 5, and the topic failed at state epoch `failed_at`.
+    // With `overtakes`, the command's write arrives before this process's write of the new failure
+    // reason.
     for (failed_at, overtakes, is_undone) in [
         (4, true, false),
         (4, false, false),

@@ -7,7 +7,7 @@ use truemirror_domain::append::Response as AppendResponse;
 
 use super::*;
 
-/// A partition with a hole from 10 to 20, followed by enough records to fill its queue.
+/// Sets up a partition with a hole from 10 to 20, followed by enough records to fill its queue.
 fn hole_and_records(harness: &mut Harness) -> PartitionKey {
     harness.mirror.cx.parts.config.fetch.partition_max_bytes = 1;
     let key = harness.mirroring(10);
@@ -27,14 +27,15 @@ fn queued(harness: &mut Harness, key: PartitionKey) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_dropped_while_a_hole_is_being_filled_are_fetched_again_afterwards() {
+async fn records_dropped_while_empty_offsets_are_being_filled_are_fetched_again_afterwards() {
     let mut harness = Harness::new();
     let key = hole_and_records(&mut harness);
     harness.begin_fill(key);
     harness.pass(Duration::from_secs(5));
     assert_eq!(queued(&mut harness, key), (1, 0));
     assert!(!harness.is_fetching(key), "nothing could be done with it");
-    // The log is unchanged, the fencing record is written, and then the rest of the hole.
+    // The log is unchanged. The first control record, which also fences earlier producer epochs, is
+    // written, and then those for the rest of the hole.
     harness.end_read(key, 10);
     harness.filled(key, FillResponse::Written);
     harness.end_read(key, 11);
@@ -69,7 +70,7 @@ async fn the_log_end_of_a_deposed_leader_is_ignored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_lease_a_stalled_queue_frees_its_records_but_keeps_its_hole() {
+async fn with_an_overdue_heartbeat_a_stalled_queue_drops_records_but_keeps_offsets_to_fill() {
     let mut harness = Harness::with_session(Duration::ZERO);
     let key = hole_and_records(&mut harness);
     harness.pass(Duration::from_secs(5));
@@ -97,7 +98,7 @@ async fn a_mirror_whose_topic_channel_closes_awaits_its_responses_and_shuts_down
     let (gone, topics) = watch::channel(Arc::default());
     drop(gone);
     harness.mirror.cx.parts.topics = topics;
-    // The clock goes on only while the mirror sleeps.
+    // The paused clock advances only while the mirror sleeps.
     harness.mirror.run().await;
     assert!(harness.mirror.cx.is_ending);
 }
@@ -117,9 +118,9 @@ async fn a_fetcher_resumes_when_memory_becomes_available() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hole_is_filled_only_if_all_earlier_records_are_replicated() {
-    // Whether the batch before has acks=all, start of the source's log, end and high watermark of
-    // the copy.
+async fn empty_offsets_are_filled_only_if_all_earlier_records_are_replicated() {
+    // The columns: whether the batch before the hole is sent with acks=all, the source's log start
+    // offset, and the destination's log end offset and high watermark.
     for (case, acks_all, source_start, log_end_offset, high_watermark, is_filled) in [
         ("the answer is the proof", true, 0, 0, 0, true),
         ("acks=1", false, 0, 15, 15, true),
@@ -131,7 +132,8 @@ async fn a_hole_is_filled_only_if_all_earlier_records_are_replicated() {
     ] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
-        // The first hole gets the fence.
+        // The first hole is special, because its control record also fences earlier producer
+        // epochs. Fill one first, so that the hole under test is an ordinary one.
         harness.partition(key).push_hole(11, LeaderEpoch::NONE);
         harness.begin_fill(key);
         harness.pass_at_once(DRAIN);

@@ -1,5 +1,6 @@
-//! Tests the handling of log start offsets: the *prefix* of fillers before the source's first
-//! record, and records that another program has deleted from the destination.
+//! Tests the handling of log start offsets: the placeholders that fill the offsets before the
+//! source's first record (the *prefix*), and records that another program has deleted from the
+//! destination.
 
 #![cfg(test)]
 
@@ -7,7 +8,7 @@ use super::*;
 use crate::example::SOURCE_TOPIC_ID;
 
 #[tokio::test(start_paused = true)]
-async fn prefix_filling_ends_when_a_comparison_finds_the_prefix_already_deleted() {
+async fn filling_up_to_the_source_log_start_ends_if_the_destination_already_starts_there() {
     let mut harness = Harness::new();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
     harness.step(key, PartitionAction::Reconcile);
@@ -32,9 +33,9 @@ async fn records_deleted_only_on_the_destination_fail_the_partition() {
         (0, Some(0), 0, 0, false),
         (0, Some(0), 0, 5, true),
         (0, Some(0), 0, 10, true),
-        // Removed there as well.
+        // The source has deleted the records too.
         (5, Some(5), 0, 5, false),
-        // The last fetch is older than the removal.
+        // The source deleted the records after the last fetch, or its start cannot be read again.
         (0, Some(5), 0, 5, false),
         (0, None, 0, 5, false),
         // A new source leader still has records that the previous one had deleted.
@@ -76,7 +77,7 @@ async fn records_deleted_only_on_the_destination_fail_the_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_start_offset_of_a_recreated_source_topic_is_not_treated_as_a_gap() {
+async fn the_log_start_offset_of_a_recreated_source_topic_is_not_mistaken_for_expired_records() {
     for (listed, is_kept) in [(SOURCE_TOPIC_ID, false), (TopicId([9; 16]), true)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(2);

@@ -46,7 +46,7 @@ impl Harness {
         self.partition(key).state().stop().unwrap()
     }
 
-    /// The last records are copied up to this offset.
+    /// Returns the offset up to which the stop still copies records, if it is known.
     fn goal(&mut self, key: PartitionKey) -> Option<i64> {
         match self.stop(key) {
             Stop::CatchUp(last) => match &last.goal {
@@ -72,7 +72,7 @@ fn stopping(stop: Stop<Instant>) -> State<Instant> {
     }
 }
 
-/// A partition at offset 10 that is to copy up to offset 50 of the source before it is stopped.
+/// Sets up a STOPPING partition at offset 10 that must still copy the source up to offset 50.
 fn stopped_at_50() -> (Harness, PartitionKey) {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
@@ -93,7 +93,7 @@ async fn a_stopping_partition_reports_its_current_lag_between_fetches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_keeps_waiting_for_a_responsive_source_while_fetches_are_held_up() {
+async fn stopping_a_partition_keeps_waiting_for_a_responsive_source_while_fetches_are_delayed() {
     // The queue waits for a slow destination.
     let (mut harness, key) = stopped_at_50();
     harness.queue(key, 50);
@@ -107,7 +107,7 @@ async fn a_stop_keeps_waiting_for_a_responsive_source_while_fetches_are_held_up(
     harness.pass_while_source_says(LONG, key, Ok(70));
     assert_eq!(harness.goal(key), Some(50), "no leader");
 
-    // Everything is fetched, and nothing more will be.
+    // Everything up to the target offset is fetched, so no further fetch will follow.
     let (mut harness, key) = stopped_at_50();
     harness.queue(key, 50);
     let undecided = Undecided {
@@ -121,7 +121,7 @@ async fn a_stop_keeps_waiting_for_a_responsive_source_while_fetches_are_held_up(
     harness.pass_while_source_says(LONG, key, Ok(70));
     assert_eq!(harness.goal(key), Some(50), "behind an open transaction");
 
-    // The process was frozen.
+    // The process was suspended.
     let (mut harness, key) = stopped_at_50();
     harness.pass_at_once(LONG);
     harness.source_ends(key, Ok(70));
@@ -129,7 +129,7 @@ async fn a_stop_keeps_waiting_for_a_responsive_source_while_fetches_are_held_up(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_source_that_has_responded_during_the_stop_is_given_the_full_timeout() {
+async fn a_source_that_responded_while_a_partition_was_stopping_gets_the_full_timeout() {
     for fault in [EndOffsetsError::Refused, EndOffsetsError::Unresponsive] {
         let (mut harness, key) = stopped_at_50();
         harness.pass_while_source_says(Duration::from_secs(59), key, Err(fault));
@@ -140,7 +140,7 @@ async fn a_source_that_has_responded_during_the_stop_is_given_the_full_timeout()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_gives_up_sooner_on_connection_refused_than_on_a_timeout() {
+async fn stopping_gives_up_on_the_source_sooner_after_connection_refused_than_after_a_timeout() {
     let seconds = Duration::from_secs;
     for (fault, waits, gone) in [
         (
@@ -162,7 +162,7 @@ async fn a_stop_gives_up_sooner_on_connection_refused_than_on_a_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_retries_a_source_known_to_be_dead_once_before_giving_up() {
+async fn stopping_a_partition_tries_a_source_known_to_be_dead_once_before_giving_up() {
     // Whether the source has ever responded to this process, the seconds since then, its response
     // now, and whether the stop gives up.
     for (has_answered, unresponsive_for, answer, gives_up) in [
@@ -192,7 +192,7 @@ async fn a_stop_retries_a_source_known_to_be_dead_once_before_giving_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_while_the_process_was_suspended_does_not_make_a_stop_give_up() {
+async fn a_timeout_while_the_process_was_suspended_does_not_end_the_wait_for_the_source() {
     let (mut harness, key) = stopped_at_50();
     harness.pass(Duration::from_secs(1));
     tokio::time::advance(LONG).await;
@@ -201,7 +201,7 @@ async fn a_timeout_while_the_process_was_suspended_does_not_make_a_stop_give_up(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_eventually_gives_up_on_a_source_that_responds_but_sends_no_records() {
+async fn stopping_eventually_gives_up_on_a_source_that_responds_but_sends_no_records() {
     let (mut harness, key) = stopped_at_50();
     harness.pass_while_source_says(LONG, key, Ok(70));
     assert_eq!(harness.goal(key), Some(50));
@@ -210,7 +210,7 @@ async fn a_stop_eventually_gives_up_on_a_source_that_responds_but_sends_no_recor
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_control_batch_response_does_not_block_a_stop_pause_or_handover() {
+async fn a_lost_control_batch_response_does_not_block_stopping_pausing_or_reassignment() {
     use PartitionState as S;
     for (recorded, state) in [
         (S::Stopping, stopping(Stop::Drain)),
@@ -246,7 +246,7 @@ async fn a_lost_control_batch_response_does_not_block_a_stop_pause_or_handover()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_owner_stops_without_a_control_record_if_it_has_caught_up_with_the_source() {
+async fn a_newly_assigned_partition_stops_without_a_control_record_if_it_has_caught_up() {
     for source_end in [Ok(10), Err(EndOffsetsError::Refused)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -261,7 +261,7 @@ async fn a_new_owner_stops_without_a_control_record_if_it_has_caught_up_with_the
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_writes_its_fencing_record_only_while_the_process_holds_the_lease() {
+async fn stopping_writes_its_fencing_record_only_while_the_process_is_in_contact_with_its_group() {
     for failed in [false, true] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -282,7 +282,7 @@ async fn a_stop_writes_its_fencing_record_only_while_the_process_holds_the_lease
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_writes_no_fencing_record_to_a_recreated_destination_topic() {
+async fn stopping_writes_no_fencing_record_to_a_recreated_destination_topic() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let destination = &harness.mirror.cx.parts.destination;
@@ -298,7 +298,7 @@ async fn a_stop_writes_no_fencing_record_to_a_recreated_destination_topic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_state_write_during_a_stop_is_retried() {
+async fn a_rejected_state_write_is_retried_while_a_partition_is_stopping() {
     use PartitionState as S;
     let end = stopping(Stop::End { end: 11 });
     for (state, wanted, found) in [
@@ -332,7 +332,7 @@ async fn a_rejected_state_write_during_a_stop_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_begun_by_another_process_still_copies_the_last_records() {
+async fn a_partition_that_another_process_began_to_stop_still_copies_the_last_records() {
     use PartitionState as S;
     for (before, copies) in [
         (S::Mirroring, true),

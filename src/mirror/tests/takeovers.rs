@@ -22,7 +22,8 @@ bind = "127.0.0.1:9095"
 const START: i64 = 300_000_000_000;
 
 impl Harness {
-    /// No test awaits anything, so the task of a takeover never runs.
+    /// Creates a harness with takeovers enabled. No test awaits anything, so the task of a takeover
+    /// never runs.
     fn with_takeover() -> Self {
         let mut harness = Self::new();
         let config = Config::parse("test", &format!("{CONFIG}{TAKEOVER}"), None).unwrap();
@@ -37,7 +38,7 @@ impl Harness {
         harness
     }
 
-    /// A partition at offset 10 finds a hole up to `end_offset`.
+    /// Sets up a partition at offset 10 that finds no records up to `end_offset` (a *hole*).
     fn before_hole(&mut self, end_offset: i64) -> PartitionKey {
         let key = self.mirroring(10);
         self.partition(key).push_hole(end_offset, LeaderEpoch(1));
@@ -57,7 +58,7 @@ impl Harness {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_takeover_is_used_only_for_holes_that_would_be_slow_to_fill() {
+async fn a_partition_is_led_as_a_broker_only_to_skip_offsets_that_would_be_slow_to_fill() {
     for (end_offset, is_led) in [(1_000, false), (60_000_000, true)] {
         let mut harness = Harness::with_takeover();
         let key = harness.before_hole(end_offset);
@@ -68,7 +69,7 @@ async fn a_takeover_is_used_only_for_holes_that_would_be_slow_to_fill() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_is_idle_during_a_takeover_and_compares_its_log_afterwards() {
+async fn a_partition_is_idle_while_truemirror_leads_it_and_compares_its_log_afterwards() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     assert_eq!(
@@ -99,7 +100,7 @@ async fn a_partition_is_idle_during_a_takeover_and_compares_its_log_afterwards()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_waits_for_a_takeover_only_if_it_has_started() {
+async fn pausing_waits_for_a_partition_to_be_handed_back_only_if_truemirror_already_leads_it() {
     for has_begun in [false, true] {
         let mut harness = Harness::with_takeover();
         let key = harness.before_hole(60_000_000);
@@ -118,7 +119,7 @@ async fn a_pause_waits_for_a_takeover_only_if_it_has_started() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_reads_the_log_only_after_the_takeover() {
+async fn stopping_a_partition_reads_its_log_only_after_truemirror_has_handed_leadership_back() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     harness.pass(TICK);
@@ -133,7 +134,7 @@ async fn a_stop_reads_the_log_only_after_the_takeover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn control_records_fill_the_hole_after_a_takeover_is_rejected() {
+async fn control_records_fill_empty_offsets_if_joining_as_a_broker_is_rejected() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     harness.pass(TICK);
@@ -147,7 +148,7 @@ async fn control_records_fill_the_hole_after_a_takeover_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offsets_above_prefix_limit_are_skipped_by_a_takeover_or_wait_for_one() {
+async fn a_log_start_above_prefix_limit_is_only_ever_reached_by_joining_as_a_broker() {
     let mut harness = Harness::with_takeover();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
     harness.step(key, PartitionAction::Reconcile);

@@ -16,10 +16,12 @@ use super::report::CheckReport;
 use crate::survey::acls::{FirstAcls, plan_acls};
 use crate::survey::{Connected, MirrorClusters, SurveyError};
 
-/// Keeps a command below the size that a shell accepts.
+/// The maximum number of resource names in a suggested command, which keeps it below the size that
+/// a shell accepts.
 const NAMES_IN_COMMAND: usize = 500;
 
-/// ACLs or quotas. A topic can be mirrored without either, so problems are only warnings.
+/// What differs between the checks for ACLs and for quotas. A topic can be mirrored without either,
+/// so problems are only warnings.
 struct Kind {
     check: &'static str,
     work: When,

@@ -18,7 +18,7 @@ pub(super) async fn check(
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
-    // No client would move to the destination.
+    // If no topic would be mirrored, no client would move to the destination.
     if to_be_copied(planned).is_empty() {
         return;
     }

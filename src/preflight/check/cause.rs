@@ -36,22 +36,24 @@ pub(super) enum RowCause {
     ReplicationCycle,
     /// The source keeps a topic in tiered storage.
     TieredStorage,
-    /// The destination does not accept the source's value of this setting.
+    /// The destination does not accept the source's value of this topic setting.
     Lowered(Arc<str>),
-    /// The destination rejects this config at the end of a switch.
+    /// The destination would reject this topic config when a switch makes the topic writable and
+    /// restores the source's value.
     NotRestored(Arc<str>),
     /// The destination cannot have the same partitions as the source topic.
     UnfitPartitions,
     /// The mirror may not start mirroring a topic, for example because another mirror has it.
     Taken(TakenBy),
-    /// The patterns do not select a mirrored topic.
+    /// A topic has been mirrored, but the configured patterns no longer select it.
     Unselected,
     /// A topic already exists on the destination before it is mirrored.
     Existing(TopicFate),
     /// A partition receives transactions faster than the offsets of their markers can be filled on
     /// the destination.
     FastTransactions,
-    /// `run` would fail a partition because it exceeds `prefix_limit`.
+    /// `run` would fail a partition because its log start offset on the source is so high that
+    /// reaching it means filling more offsets than `prefix_limit` allows.
     PrefixLimit { remedy: String },
     /// This host cannot reach the listener of a truemirror process.
     UnreachableListener,

@@ -202,8 +202,8 @@ async fn probe(
     let dialed = secured.dial(server, options, &tasks, timeout).await;
     let outcome = match dialed {
         Ok(connection) => {
-            // An error here will recur, and get its own row, when the metadata of all topics is
-            // read.
+            // An error can be ignored here. It will recur, and get its own row, when the metadata
+            // of all topics is read.
             let id = cluster_id_of(&connection, timeout).await.ok().flatten();
             connection.close();
             Ok(id)

@@ -100,7 +100,7 @@ impl Validator<'_> {
         self.clusters.mirror.topics.config_exclude.matches(key)
     }
 
-    /// The validations that cannot share a request with other topics.
+    /// Runs the validations that cannot share a request with other topics.
     async fn one_topic(&self, name: &Arc<str>, topic: &Topic) -> ValidationResults {
         let mut answers = ValidationResults {
             concessions: topic.concessions.clone(),
@@ -153,7 +153,8 @@ impl Validator<'_> {
         let mut configs = creation.configs.clone();
         for (key, value) in restoration.changes() {
             match value {
-                // Validating the creation has already found the limit.
+                // Skip `max.message.bytes`: validating the topic's creation has already found the
+                // highest value that the destination accepts.
                 _ if &*key == MAX_MESSAGE_BYTES => None,
                 Some(value) => configs.insert(key, value),
                 None => configs.remove(&key),
@@ -308,7 +309,8 @@ fn report_rejections(
             );
         }
 
-        // A missing permission has its own row, and a running process may just have created the
+        // Two errors need no row here. A missing permission has its own row, and
+        // TOPIC_ALREADY_EXISTS only means that a running truemirror process has just created the
         // topic.
         let has_known_cause = |error: &&AdminError| {
             matches!(
@@ -353,7 +355,7 @@ fn report_final_configs(
 
     let mismatches = restoration.mismatches(&restoration.outcome(rejections), rejections);
     for mismatch in mismatches {
-        // A lower `max.message.bytes` has its row among the concessions.
+        // A lower `max.message.bytes` is already reported by `report_concessions`.
         if rejections.contains_key(&mismatch.key) && &*mismatch.key != MAX_MESSAGE_BYTES {
             let found = format!("after a switch, {name} would have {mismatch}");
             let found = RowCause::NotRestored(mismatch.key).at_topic(name, found);

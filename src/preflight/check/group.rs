@@ -70,7 +70,7 @@ pub(super) async fn group(
     }
 }
 
-/// Checks the response of the coordinator.
+/// Checks the group coordinator's description of the group.
 fn check_described(
     id: &str,
     broker: BrokerId,

@@ -157,7 +157,7 @@ async fn configs(
     Ok(())
 }
 
-/// The first groups whose configs satisfy `fits`.
+/// Returns up to `CHECKED_GROUPS` groups whose configs satisfy `fits`.
 fn groups_with(
     configs: &GroupConfigs,
     fits: impl Fn(&Result<Values, Refusal>) -> bool,
@@ -176,7 +176,8 @@ fn is_denied(values: &Result<Values, Refusal>) -> bool {
         .is_err_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
 }
 
-/// Brokers silently leave out groups without Describe.
+/// Checks that truemirror can see all groups that the patterns select. Brokers silently leave out
+/// of their list the groups on which it lacks Describe.
 async fn check_visible(
     clusters: &MirrorClusters<'_>,
     groups: &[Arc<str>],
@@ -213,7 +214,8 @@ async fn check_visible(
     );
 }
 
-/// Those of `scopes` whose groups the source is not known to list.
+/// Returns those of `scopes` (group names or prefixes) for which the source may be hiding groups
+/// from truemirror.
 async fn unlisted_scopes(source: &Connected, scopes: Vec<Scope>) -> Vec<Scope> {
     let permissions = source.permissions().await;
     if permissions.is_ok_and(|permissions| missing(permissions, &[DESCRIBE]).is_empty()) {

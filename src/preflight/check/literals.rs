@@ -13,7 +13,7 @@ use super::report::CheckReport;
 
 const CHECK: &str = "configuration";
 
-/// Adds a row for each such text.
+/// Adds a warning for each value that contains `${NAME}` or such a comma.
 pub(super) fn check(config: &Config, report: &mut CheckReport) {
     let destination = &config.destination;
     let listener = &config.listener;
@@ -77,7 +77,8 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// The row does not show the value, which might be a misplaced secret.
+    /// Warns if `value` contains a variable. The row does not show the value, which might be a
+    /// misplaced secret.
     fn text(&mut self, table: &str, key: &str, value: &str) {
         if let Some(remedy) = variable_remedy(key, value) {
             let found =

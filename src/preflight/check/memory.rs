@@ -15,8 +15,9 @@ pub(super) fn selected_partitions(selector: &TopicSelector, source: &Connected) 
     topics.map(|(_, topic)| topic.partitions.len()).sum()
 }
 
-/// `partition_counts` has a number for each mirror whose source has responded. If one is missing,
-/// there is no row, because the size would be too small.
+/// Adds the row with the recommendation. `partition_counts` has a number for each mirror whose
+/// source has responded. If one is missing, there is no row, because the recommendation would be
+/// too small.
 pub(super) fn check(config: &Config, partition_counts: &[usize], report: &mut CheckReport) {
     if partition_counts.len() < config.mirrors.len() {
         return;

@@ -54,7 +54,8 @@ impl<'r> Requirement<'r> {
         }
     }
 
-    /// Resources with the same missing operations share a row.
+    /// Checks the requirement and reports the result. Resources with the same missing operations
+    /// share a row.
     async fn add_rows(&self, label: &str, report: &mut CheckReport) {
         let Self { check, cluster, .. } = *self;
         if self.names.is_empty() {
@@ -165,7 +166,7 @@ pub(super) async fn groups(
     .await;
 }
 
-/// `names` are the selected topics.
+/// Checks the permissions on both clusters for `names`, the topics that the mirror selects.
 pub(super) async fn topics(
     clusters: &MirrorClusters<'_>,
     names: &[Arc<str>],
@@ -194,7 +195,8 @@ pub(super) async fn topics(
             is_fenced: topic.has_write_fence,
         };
 
-        // The remedy for a rejected creation grants all operations.
+        // Skip topics that the destination refuses to create. They have their own row, whose remedy
+        // already grants all operations.
         if !matches!(topic.plan, TopicPlan::Uncreatable(_)) {
             by_use.entry(copy_use).or_default().push(Arc::clone(name));
         }
@@ -213,10 +215,12 @@ pub(super) async fn topics(
     }
 }
 
+/// The facts about a destination topic that determine which operations are checked on it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CopyUse {
-    /// The copy has fewer partitions than its source.
+    /// The destination topic has fewer partitions than its source, so partitions must be added.
     grows: bool,
+    /// A Deny ACL keeps producers from writing to the destination topic.
     is_fenced: bool,
 }
 

@@ -70,7 +70,8 @@ use super::survey::{self, Connected, MirrorClusters, Remedy};
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
 
-/// The configuration of this site and, for a pair, that of the other site.
+/// The configuration of this site and, if two mirrors run in opposite directions (a *pair*), that
+/// of the other site. A *site* is a cluster with the truemirror processes that write to it.
 pub struct Sites {
     pub own: Config,
     pub other: Option<Config>,
@@ -147,11 +148,12 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
 struct CheckedSite<'c> {
     /// The clusters that respond.
     reached: Vec<(Endpoint<'c>, Connected)>,
-    /// No process has recorded a mirror at the site.
+    /// The site's state topic contains no mirror yet, so truemirror has never run there.
     is_new: bool,
 }
 
-/// The site whose configuration is checked. Only a host of the site itself reaches its controllers.
+/// The site whose configuration is checked. The checks that connect to the controllers run only for
+/// the own site, because only its own hosts can reach them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhichSite {
     Own,
@@ -231,7 +233,8 @@ async fn check_destination(
     records::markers(config, destination, report).await;
     group::group(&config.group, destination, report).await;
 
-    // The rows about the state topic say why it cannot be read.
+    // A failure to read the state topic needs no row, because the checks above have reported its
+    // cause.
     let states = survey::state::read(&config.state, destination).await;
 
     if site == WhichSite::Own {
@@ -243,7 +246,7 @@ async fn check_destination(
 /// A mirror whose source responds.
 struct CheckedMirror {
     source: Connected,
-    /// The partitions of the selected topics.
+    /// The number of partitions in the selected topics.
     partitions: usize,
 }
 

@@ -12,7 +12,7 @@ use super::DESTINATION;
 /// The settings of the connections to one kind of server.
 pub(super) struct Client<'c> {
     pub(super) table: &'static str,
-    /// The label of its rows.
+    /// The cluster or mirror name under which the report lists these settings.
     pub(super) label: &'c str,
     pub(super) security: &'c Security,
 }
@@ -51,7 +51,8 @@ pub(super) fn clients(config: &Config) -> Vec<Client<'_>> {
 pub(super) fn named_files(config: &Config, file: &Path) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::from_iter(std::path::absolute(file));
 
-    // `config` does not remember a properties file that has no secret.
+    // Look at the raw settings too, because `config` keeps the path of a properties file only if
+    // that file contains a secret.
     files.extend(files_in_keys(config, file, "_file"));
     for client in clients(config) {
         files.extend(local_files(client.security));

@@ -22,7 +22,8 @@ pub(super) fn command_with_file(name: &str, file: &Path) -> String {
     )
 }
 
-/// `None` if the configuration did not come from a file, since no command could refer to it.
+/// Returns the closing lines. `None` if the configuration did not come from a file, since no
+/// command could refer to it.
 pub(super) fn text(sites: &Sites, report: &CheckReport) -> Option<String> {
     if report.has(CheckResult::Fail) {
         let check = sites.command("check")?;

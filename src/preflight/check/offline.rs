@@ -16,7 +16,7 @@ use crate::survey::Remedy;
 
 const REMEDY: &str = "correct this section, or the file or variable that it refers to";
 
-/// `file` is the file from which `sites` were loaded.
+/// Checks the configuration of each site in `sites`, which were all loaded from `file`.
 pub fn check_offline(sites: &[Config], file: &Path) -> Findings {
     let mut report = CheckReport::default();
     for config in sites {
@@ -70,7 +70,7 @@ pub(super) fn check_process(config: &Config, file: Option<&Path>, report: &mut C
 }
 
 fn check_properties_files(config: &Config, file: &Path, report: &mut CheckReport) {
-    // A pipe can be read only once.
+    // This check reads the configuration file again, which is impossible if it is a pipe.
     if !file.is_file() {
         return;
     }

@@ -1,6 +1,6 @@
-//! The part of `truemirror check` that warns if a pair would mirror MirrorMaker 2's prefixed
-//! topics, such as `east.orders`, back to the cluster that holds the originals. They are not
-//! excluded automatically, because their names are the only evidence.
+//! The part of `truemirror check` that warns if mirroring in both directions would copy MirrorMaker
+//! 2's prefixed topics, such as `east.orders`, back to the cluster that holds the originals. They
+//! are not excluded automatically, because their names are the only evidence.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! The part of `truemirror check` that includes the findings of the readiness report, which
-//! `truemirror status` also shows and `readiness` computes. It also reports the state of a pair,
+//! The part of `truemirror check` that includes the findings of the *readiness report*, which says
+//! whether a switch or failover would work now. `truemirror status` shows it too, and `readiness`
+//! computes it. This file also reports the state of a *pair* (two mirrors in opposite directions),
 //! and whether the listeners of running processes are reachable.
 
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub(super) async fn check(
         .mirror(&mirror.name.as_str().into())
         .is_none();
 
-    // The usual cause is a missing permission on the other state topic, so the remedy is a grant.
+    // If the other site's state cannot be read, the usual cause is a missing permission on its
+    // state topic, so the remedy is a grant.
     let is_unreadable = pairing
         .as_ref()
         .is_some_and(|pairing| pairing.link() == Link::Unreadable);
@@ -77,7 +79,8 @@ pub(super) async fn check(
         for mut finding in verdict.findings {
             let mut result = row_result(&finding, mirror.pair.is_some(), is_new);
 
-            // A job's own report can be outdated, but `check` has just found this failure itself.
+            // The finding that ACL sync has failed comes from the running daemon and can be
+            // outdated. It becomes a FAIL if `check` has just found the same failure itself.
             let lacks_acls = finding.is(Code::SyncFailed) && !finding.topics.is_empty();
             if lacks_acls && verdict.is_local && measured.has_failed_acl_sync {
                 finding.text += &format!(". This blocks the switch of {}", some(&finding.topics));

@@ -75,7 +75,8 @@ fn grant(destination: &Connected) -> Remedy {
     )
 }
 
-/// `deleted` holds the topics that `run` would delete and mirror again.
+/// Searches the source for records that the destination could not accept. `deleted` holds the
+/// topics that `run` would delete and mirror again.
 pub(super) async fn check(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
@@ -97,8 +98,8 @@ async fn check_holes(
 ) {
     let destination = clusters.destination;
 
-    // The remedy names no grantee, so that the default output does not merge this row into the
-    // general entry on permissions and hide these topics.
+    // Only the text of the grant is used, without its `grantee`. Otherwise the default output would
+    // merge this row into the general entry on missing permissions, and hide these topics.
     let allow = match access(clusters.config, destination).await {
         Ok(MarkerAccess::Allowed) | Err(_) => return,
         Ok(MarkerAccess::Denied) => format!("{}; or ", grant(destination).text),

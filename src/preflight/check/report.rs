@@ -157,12 +157,13 @@ impl CheckReport {
     }
 }
 
-/// The first names, and the number of the other names.
+/// Lists the first five names, followed by the number of remaining ones.
 pub(super) fn some<T: AsRef<str>>(names: &[T]) -> String {
     abridged(names, 5)
 }
 
-/// A clearer title for a check whose released name is obscure.
+/// Returns a clearer title for a check whose name is obscure but cannot change, because scripts
+/// rely on it.
 fn title_of(check: &str) -> Option<&'static str> {
     match check {
         "groups of a repair" => Some("consumer groups"),

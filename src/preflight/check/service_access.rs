@@ -37,7 +37,8 @@ pub fn unreadable_for_service(config: &Config, file: &Path) -> String {
     problems_text(report.rows.iter().collect())
 }
 
-/// Adds a row for each such file, if root runs the command.
+/// Adds a row for each file that the service could not read. Does nothing unless root runs the
+/// command.
 pub(super) fn check(config: &Config, file: &Path, report: &mut CheckReport) {
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == ROOT);
     // A pipe can be read only once, and no service reads it.
@@ -48,7 +49,7 @@ pub(super) fn check(config: &Config, file: &Path, report: &mut CheckReport) {
         return;
     };
 
-    // Other checks name a file that is missing for root too.
+    // A file that does not exist is reported by other checks.
     let files: Vec<PathBuf> = named_files(config, file)
         .into_iter()
         .filter(|path| path.exists() && !path.starts_with(CREDENTIALS))
@@ -95,7 +96,8 @@ pub(super) fn check(config: &Config, file: &Path, report: &mut CheckReport) {
 struct Service {
     account: Account,
     directory: PathBuf,
-    /// The directory belongs to the user of the unit. Another owner may be a person.
+    /// The directory belongs to the systemd unit's user, so the service surely runs as `account`.
+    /// Any other owner of the directory may just be a person.
     is_certain: bool,
     /// The configuration file is the one that the systemd unit uses.
     is_unit: bool,

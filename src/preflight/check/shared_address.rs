@@ -118,7 +118,8 @@ async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement>
     gaps
 }
 
-/// Leader epochs are raised through leader elections, which need a second replica.
+/// Reports topics with a single replica. A failover raises the leader epochs so that running
+/// consumers can continue, and does that through leader elections, which need a second replica.
 fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<UnmetRequirement> {
     let destination = clusters.destination;
     let factor_of = |name: &Arc<str>, plan: &TopicPlan| match plan {

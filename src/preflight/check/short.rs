@@ -38,7 +38,8 @@ impl Findings {
         text += &format!("{} (--verbose shows all checks)", summary(results));
 
         if self.scripts.iter().any(|script| script.shortcut.is_none()) {
-            // Nothing follows, so that the operator can paste up to the end.
+            // The scripts come last, so that the operator can copy everything up to the end of the
+            // output into a shell.
             return text + &self.scripts_text();
         }
         if !self.scripts.is_empty() {
@@ -51,7 +52,7 @@ impl Findings {
     }
 }
 
-/// An entry for each cause of `rows`.
+/// Formats `rows` as one entry per cause.
 pub(super) fn problems_text(rows: Vec<&Row>) -> String {
     fold(rows).iter().map(Entry::text).collect()
 }
@@ -66,7 +67,8 @@ struct Entry<'r> {
 }
 
 impl<'r> Entry<'r> {
-    /// The first row in full, and the subject or else the finding of each other row.
+    /// Builds an entry that shows the first row in full. For each other row it names only the topic
+    /// or server, or the finding if the row has no subject.
     fn from_cause(first: &'r Row, others: &[&Row]) -> Self {
         let found = clauses::lines(&first.found).into_iter();
         let mut lines: Vec<String> = found.map(str::to_owned).collect();
@@ -107,7 +109,8 @@ impl<'r> Entry<'r> {
         }
         lines.push(remedy.to_owned());
 
-        // Withholding a permission is an option only once all required ones are granted.
+        // Alternatives to granting, such as turning a feature off, are offered only if no required
+        // permission is missing.
         if !has_failed {
             let alternatives = rows.iter().filter_map(|row| row.alternative);
             let alternatives = BTreeSet::from_iter(alternatives).into_iter();
@@ -142,7 +145,7 @@ impl<'r> Entry<'r> {
     }
 }
 
-/// The entries, in the order of their first rows.
+/// Merges rows with the same cause into entries, in the order of their first rows.
 fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
     let mut causes: Vec<(&Row, Vec<&Row>)> = Vec::new();
     for row in rows {
@@ -155,8 +158,8 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
         }
     }
 
-    // Both directions of a pair run into the same problems with a cluster or the configuration
-    // file.
+    // If two mirrors run in opposite directions, both report the same problems with a cluster or
+    // the configuration file. Merge such identical entries.
     let mut entries: Vec<Entry<'_>> = Vec::new();
     for (first, others) in causes {
         let entry = Entry::from_cause(first, &others);

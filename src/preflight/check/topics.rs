@@ -128,8 +128,8 @@ fn planned_topics<'t>(
     }
 }
 
-/// Topics that a cluster rejects with the same error code share a cause, if the code is specific
-/// enough.
+/// Builds the finding for an error. Topics that a cluster rejects with the same error code get the
+/// same cause, and are thus reported together, if the code is specific enough.
 fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> RowFinding {
     let refusal = error.refusal.filter(|refusal| refusal.tells_cause());
     RowFinding {
@@ -167,7 +167,8 @@ fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
     let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
 
-    // Before the first run, only one cluster of a pair has the topics.
+    // If two mirrors run in opposite directions and have never run, only one of the clusters has
+    // the topics. So a match on the destination counts too.
     let mut names: Vec<_> = source.topics.keys().collect();
     if mirror.pair.is_some() && clusters.states.mirrors().is_empty() {
         names.extend(clusters.destination.listing.topics.keys());
@@ -285,8 +286,8 @@ fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
         .is_ok_and(|factor| factor > destination.listing.brokers.len())
 }
 
-/// Checks the replication factor of the topics that `run` would create. The readiness report covers
-/// those that already exist.
+/// Checks the replication factor of the topics that `run` would create. The `readiness` check
+/// covers those that already exist.
 fn check_replication(
     mirror: &Mirror,
     destination: &Connected,

@@ -113,9 +113,9 @@ fn may_overlap(clusters: &MirrorClusters<'_>) -> bool {
     clusters.mirror.append.acks == Acks::Leader
 }
 
-/// The time to fill one hole, which takes two requests to the leader. Unless they overlap with
-/// replication, each also waits for a round trip to the followers, estimated from the slowest
-/// broker.
+/// Estimates the time to fill one hole, which takes two requests to the leader. Unless appends wait
+/// only for the leader, each also waits for a round trip to the followers, estimated from the
+/// slowest broker.
 async fn hole_time(clusters: &MirrorClusters<'_>) -> Option<Duration> {
     let brokers = &clusters.destination.brokers;
     let mut slowest = Duration::ZERO;

@@ -1,6 +1,7 @@
-//! The part of `truemirror check` that covers the write fence, the Deny ACLs that keep producers
-//! from writing to the standby. The mirror must be able to set the fence on its destination, and to
-//! take over one that a switch has left there. No ACL is changed.
+//! The part of `truemirror check` that covers the *write fence*, the Deny ACLs that keep producers
+//! from writing to the standby. The mirror must be able to create the fence on its destination. It
+//! must also be able to take charge of a fence that a switch created there, when that cluster was
+//! still the active one. No ACL is changed.
 
 use std::sync::Arc;
 
@@ -33,7 +34,8 @@ pub(super) async fn check(
     check_hand_over(clusters, planned, report).await;
 }
 
-/// Adds a row if a topic has the fence of a switch.
+/// If a switch has left a write fence on any of the topics, checks that truemirror may change its
+/// ACLs.
 async fn check_hand_over(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,

@@ -1,6 +1,7 @@
 //! The part of `truemirror plan` that covers topics that already exist on the destination before
 //! they are mirrored. Depending on their records and on `on_divergence`, `run` continues, rejects,
-//! truncates or recreates them. [`truemirror_removal`] compares the records.
+//! truncates or recreates them. The last two are a *repair*, which removes records.
+//! [`truemirror_removal`] compares the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
@@ -35,7 +36,8 @@ const WHAT: &str = super::rows::EXISTING_TOPIC;
 pub(crate) struct Existing {
     pub rows: Vec<Row>,
     pub(crate) restarts: Restarts,
-    /// By topic. A topic that fails for a reason specific to it has no entry.
+    /// The outcome for each topic, by which `check` groups them. A topic that continues, or fails
+    /// for a reason specific to it, has no entry.
     pub(crate) outcomes: BTreeMap<Arc<str>, TopicFate>,
 }
 
@@ -45,7 +47,7 @@ pub(crate) struct Existing {
 pub(crate) enum TopicFate {
     /// The topic differs from its source, and the policy is `fail`.
     Differs,
-    /// The policy removes records, as soon as there is no blocker.
+    /// `on_divergence` makes `run` remove records, as soon as nothing blocks that.
     Removal {
         deletes_topic: bool,
         /// The topic has records that only the destination has.
@@ -109,18 +111,19 @@ impl RemovalBlockerKind {
 /// Where `run` would resume mirroring the existing topics. This determines their consumer offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Restarts {
-    /// Topics that `run` continues at their end.
+    /// Topics that `run` continues to mirror from their current end offsets.
     pub(super) continued: Vec<Arc<str>>,
     /// Topics that `run` truncates, with the new ends of their partitions.
     pub(super) truncated: BTreeMap<Arc<str>, OffsetsByPartition>,
-    /// Topics that `run` deletes, with their offsets.
+    /// Topics that `run` deletes and recreates, which also deletes their consumer offsets.
     pub(crate) deleted: BTreeSet<Arc<str>>,
-    /// Includes the groups of a repair that is blocked.
+    /// The groups whose offsets the repairs would reset, including repairs that are currently
+    /// blocked.
     pub(crate) moved_groups: MovedGroups,
 }
 
-/// A row for each existing topic with a partition that is not being mirrored, or for each partition
-/// that `run` would truncate.
+/// Plans the existing topics that have a partition that is not being mirrored. Each gets one row,
+/// or one for each partition that `run` would truncate.
 pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(clusters.mirror, clusters.destination.time_limit);
     let mirror = &settings.mirror;
@@ -147,7 +150,8 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         return Existing::default();
     }
 
-    // Without the state topic of the source, whole logs are compared.
+    // The source's state topic tells which offsets earlier mirroring has made equal. If it cannot
+    // be read, the whole logs are compared.
     let there = survey::state::read(&clusters.config.state, clusters.source).await;
     let earlier = Earlier {
         mirror,
@@ -250,8 +254,9 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
     }
 }
 
-/// The approval to remove records that `run` would have, including the one implied by a failover
-/// that it has not recorded yet.
+/// Returns the approval that `run` would have to remove the topic's records. An operator can store
+/// one in the state topic. A failover also implies one, which counts here even if `run` has not
+/// stored it yet.
 fn expected_approval(
     states: &ReadModel,
     paired: Option<&(&Pairing, Plan)>,
@@ -285,7 +290,8 @@ fn expected_approval(
     permit.approval(topic_id, failover_time_ms)
 }
 
-/// Why `run` would keep the records of this removal until an operator permits it.
+/// Returns the blocker if this removal affects records that `approval` does not cover. `run` would
+/// keep them until an operator approves.
 async fn missing_permit(
     approval: &Approval,
     subject: &Subject<'_>,
@@ -349,8 +355,9 @@ fn removal_rows(
         }
     };
 
-    // After a failover, a pair is expected to have such records. Their number explains the repair
-    // better than the content of the first one.
+    // With mirrors in both directions, records that exist only on the destination are expected
+    // after a failover. Their number then explains the repair better than `reason`, which describes
+    // the first record that differs.
     let reason = if count > 0 && clusters.config.other_site.is_some() {
         format!("the topic has diverged from the one on {source}")
     } else {

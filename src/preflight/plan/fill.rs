@@ -1,6 +1,6 @@
 //! The part of `truemirror plan` that lists topics where it would take notable time to *fill* the
-//! offsets that have no record (below the log start offset, or compacted away), as identical
-//! offsets require. `survey::cost` computes the estimates.
+//! offsets that have no record (below the log start offset, or compacted away) with placeholders,
+//! as identical offsets require. `survey::cost` computes the estimates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +12,9 @@ use crate::survey::topics::{MirrorTopics, to_be_copied};
 
 const WHAT: &str = "fill";
 
-/// `deleted` holds the topics that `run` would delete and mirror again. Only a rejected fill counts
-/// in the plan's summary, because filling is a normal part of mirroring.
+/// Returns a row for each such topic. `deleted` holds the topics that `run` would delete and mirror
+/// again. Only a fill that `run` would reject counts in the plan's summary, because filling is a
+/// normal part of mirroring.
 pub(super) async fn rows(
     clusters: &MirrorClusters<'_>,
     topics: &MirrorTopics,

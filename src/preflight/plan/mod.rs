@@ -133,7 +133,8 @@ async fn mirror_rows(
     rows.extend(groups::rows(clusters, &topics, existing.restarts).await);
 
     let active = topics::count_active(&topics);
-    // If all topics are stopped, the mirror has failed over.
+    // ACLs and quotas are synced only while a topic is being mirrored. If mirroring of all topics
+    // is stopped, the clients have moved to the destination.
     if active > 0 {
         rows.extend(acls::rows(clusters, pairing).await);
         if clusters.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
@@ -145,7 +146,8 @@ async fn mirror_rows(
     rows
 }
 
-/// A row if the source is the wrong cluster: the mirror does nothing then.
+/// Returns a row if the source is the wrong cluster: the destination itself, or not the one that is
+/// configured or that the mirror began with. The mirror does nothing then.
 pub(super) fn wrong_source_row(clusters: &MirrorClusters<'_>) -> Option<Row> {
     let source_id = clusters.source.listing.cluster_id.as_ref()?;
     let refused = |message: String| {

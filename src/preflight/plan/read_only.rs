@@ -107,7 +107,7 @@ async fn proof_of_non_superuser(
     proof.map_err(|error| destination.refused(&error, "Describe"))
 }
 
-/// A topic whose ACL the state topic records as ours.
+/// Returns the row for a topic whose Deny ACL truemirror created, according to the state topic.
 fn recorded_row(
     mirror: &str,
     topic: &Arc<str>,
@@ -144,7 +144,7 @@ fn write_fence_row(mirror: &str, topic: &Arc<str>) -> Row {
     Row::new(mirror, WHAT, rule(topic).to_string(), Action::Leave).remark(message)
 }
 
-/// A topic without a recorded ACL.
+/// Returns the row for a topic on which truemirror has not created a Deny ACL yet.
 fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
     let rule = rule(topic);
     let on_topic = acls.on(ResourceType::Topic, topic);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_acl_is_kept_recreated_or_removed_and_shows_its_removal_command() {
+    fn a_deny_acl_of_truemirror_is_kept_recreated_or_removed_and_shows_its_removal_command() {
         let topic: Arc<str> = "t".into();
         let there = BTreeSet::from([rule(&topic)]);
         for (step, there, action) in [

@@ -68,14 +68,15 @@ pub struct GrantOptions {
     pub(super) principal: Option<String>,
     pub(super) admin_file: Option<String>,
     pub(super) is_for_strimzi: bool,
-    /// `--for switch` was given explicitly, as in the steps that `init --migration` prints. It is
-    /// not implied by a pair.
+    /// `--for switch` was given explicitly, as in the steps that `init --migration` prints. Unlike
+    /// `extras.switch`, this is not implied by a configuration that mirrors in both directions.
     pub(super) is_for_migration: bool,
 }
 
 impl GrantOptions {
-    /// For a pair, `other_site` is the configuration of the other site. A pair needs all
-    /// permissions. A cluster name in `--side` is ignored.
+    /// Resolves the flags. `other_site` is the configuration of the other site if two mirrors run
+    /// in opposite directions (a *pair*), which needs the permissions for all operations. A cluster
+    /// name in `--side` is ignored.
     pub fn new(flags: &GrantFlags, other_site: Option<&Config>) -> Self {
         let is_for = |work| other_site.is_some() || flags.work.contains(&work);
         let extras = Extras {

@@ -50,10 +50,12 @@ pub(super) struct Script {
     /// The remedy that runs the script with one command, if there is one.
     #[serde(skip)]
     pub(super) shortcut: Option<String>,
-    /// The script includes the permissions for drills, switches, replays and failback.
+    /// The script includes the permissions for all optional operations: `truemirror drill`,
+    /// `truemirror switch`, `truemirror replay` and failback.
     #[serde(skip)]
     pub(super) is_complete: bool,
-    /// The script replaces all individual grant commands for this principal and cluster.
+    /// The principal and cluster that the script is for. In the default output, the script replaces
+    /// the individual grant commands of all rows with the same grantee.
     #[serde(skip)]
     pub(super) grantee: Option<Grantee>,
     /// The permissions that are known to be missing.
@@ -92,9 +94,9 @@ impl Script {
     }
 }
 
-/// Automation pipes the script into a shell, so the default file name stays as released: it is
-/// derived from the address. The file that `init` asks for is used if it is the only one that
-/// exists.
+/// Returns the file name for `--command-config`. Automation pipes the script into a shell and
+/// relies on the default name, so that stays as released: it is derived from the cluster's address.
+/// The name that `init` suggests is used instead if only that file exists.
 fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
     if options.admin_file.is_some() {
         return options.admin_file.clone();
@@ -110,7 +112,9 @@ fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
     })
 }
 
-/// The grant for the principal that a takeover uses on the controllers, if it is a different one.
+/// Returns the command that grants ClusterAction to the principal with which truemirror joins the
+/// destination as a broker. `None` unless it uses a different principal on the controllers than on
+/// the brokers.
 fn grant_at_controllers(
     config: &Config,
     account: &Account<'_>,
@@ -170,8 +174,9 @@ fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r
     Some(connected)
 }
 
-/// The scripts printed below the table of `check`. A cluster where nothing is missing gets none,
-/// because with `allow.everyone.if.no.acl.found=true` new ACLs would lock out its other clients.
+/// Returns the scripts printed below the table of `check`. A cluster where nothing is missing gets
+/// none, because with `allow.everyone.if.no.acl.found=true` new ACLs would lock out its other
+/// clients.
 pub(super) async fn lacking(
     sites: &Sites,
     options: &GrantOptions,
@@ -180,7 +185,9 @@ pub(super) async fn lacking(
 ) -> Vec<Script> {
     let config = &sites.own;
     let mut scripts = Vec::new();
-    // An administrator may have granted less than the script, such as single topics of a pattern.
+    // If all checks passed and no optional operation was asked for, print no script. An
+    // administrator may deliberately have granted less than it would, such as single topics instead
+    // of a whole pattern.
     if !has_findings && options.extras == Extras::default() {
         return scripts;
     }
@@ -206,8 +213,9 @@ pub(super) async fn lacking(
     scripts
 }
 
-/// The remedy that runs the script of one cluster. `None` with several mirrors: `--side source`
-/// would also select the sources that lack nothing, where new ACLs can lock out other clients.
+/// Returns a one-line remedy that pipes one cluster's script into a shell. `None` with several
+/// mirrors: `--side source` would also select the sources that lack nothing, where new ACLs can
+/// lock out other clients.
 fn shortcut(sites: &Sites, account: &Account<'_>, options: &GrantOptions) -> Option<String> {
     if sites.own.mirrors.len() > 1 {
         return None;
@@ -294,9 +302,9 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     Grants { notes, ..grants }
 }
 
-/// Adds Describe on all topics of a source, so that `status` can name a topic that a moving group
-/// reads and that is not mirrored. If that could lock out other clients, returns the command as a
-/// comment instead.
+/// Adds Describe on all topics of a source. During a migration, `status` can then warn if a
+/// consumer group that is about to move reads a topic that is not mirrored. If this ACL could lock
+/// out other clients, returns the command as shell comments instead.
 async fn reveal_all_topics(
     config: &Config,
     account: &mut Account<'_>,

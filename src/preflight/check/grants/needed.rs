@@ -15,7 +15,8 @@ use truemirror_kafka::cluster::tools::{Tools, quoted};
 use super::permissions::{Kind, Permissions};
 use super::table::{PERMISSIONS, Resource, When};
 
-/// The name of a rescue topic keeps at least this many characters of the original topic's name.
+/// Records that a repair removes are first saved to a *rescue topic*, which is named after the
+/// original topic. Its name keeps at least this many characters of the original name.
 const KEPT_IN_RESCUE_NAME: usize = 200;
 
 /// A cluster's Kafka version, as far as it affects permissions.
@@ -37,11 +38,14 @@ pub(super) struct Extras {
     /// Mirroring in reverse, with the configuration that `truemirror reverse` prints, and then in
     /// the original direction again.
     pub(super) failback: bool,
-    /// `truemirror switch --fence --raise-epochs`, and the hand-over of its write fence.
+    /// `truemirror switch --fence --raise-epochs`, including the later transfer of its Deny ACLs to
+    /// the mirror in the opposite direction.
     pub(super) switch: bool,
-    /// `truemirror replay`, to whichever cluster is active.
+    /// `truemirror replay`, which sends the records of a rescue topic to whichever cluster is
+    /// active.
     pub(super) replay: bool,
-    /// The other site of a pair has `[destination.takeover]`.
+    /// The mirror in the opposite direction has `[destination.takeover]`, so it may join its
+    /// destination as a broker.
     pub(super) failback_takes_over: bool,
 }
 
@@ -150,7 +154,8 @@ impl Direction<'_> {
         }
     }
 
-    /// The Helm chart has the same conditions in `_rights.tpl`.
+    /// True if this mirror needs the permissions with the condition `when`. The Helm chart has the
+    /// same conditions in `_rights.tpl`.
     fn needs(&self, when: When) -> bool {
         let mirror = self.mirror;
         let repairs = self.on_divergence != OnDivergence::Fail;
@@ -287,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wildcard_covers_the_topics_and_groups_of_truemirror() {
+    fn a_wildcard_pattern_also_grants_access_to_truemirrors_own_topics_and_groups() {
         let more = "include = [\".*\", \"t\"]\n[mirror.policy]\non_divergence = \"recreate\"\n";
         let drill = Extras {
             drill: true,
@@ -310,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn failback_grants_destination_and_rescue_permissions_on_both_clusters() {
+    fn failback_grants_mirroring_and_rescue_topic_permissions_on_both_clusters() {
         let more = "include = [\"t\", \"p-.*\"]\n[mirror.groups]\ninclude = [\"g-.*\"]\n";
         let failback = Extras {
             failback: true,
@@ -353,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_needs_transactional_write_permissions_on_both_clusters() {
+    fn the_replay_command_needs_transactional_write_permissions_on_both_clusters() {
         let replay = Extras {
             replay: true,
             ..Extras::default()
@@ -440,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn mirrors_with_the_same_source_share_a_script() {
+    fn mirrors_with_the_same_source_share_one_acl_script() {
         let mirror = |name: &str, server: &str| {
             format!(
                 "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = \

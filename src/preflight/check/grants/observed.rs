@@ -48,8 +48,9 @@ pub(super) async fn acl_support(connected: &Connected) -> AclSupport {
     }
 }
 
-/// If truemirror cannot read the ACLs, a grant on all groups can make a deny-by-default cluster
-/// look open. Its script then grants just the missing permissions, which make the ACLs readable.
+/// Returns whether the cluster allows access to resources without ACLs. If truemirror cannot read
+/// the ACLs, a grant on all groups can make a deny-by-default cluster look open. That is harmless:
+/// the script then grants just the missing permissions, and those make the ACLs readable.
 pub(super) async fn default_access(connected: &Connected) -> DefaultAccess {
     let rules = connected.acls().await.ok().flatten().unwrap_or_default();
     let access = connected.reader().default_access(&Acls::new(&rules)).await;
@@ -137,7 +138,8 @@ async fn find_on_topics(connected: &Connected, needed: &Needed<'_>, missing: &mu
     let permissions = allowed_operations(connected, Kind::Topic, &names).await;
     let mut permissions = permissions.unwrap_or_default();
 
-    // A write fence (a Deny ACL) masks Write, and no grant can override it.
+    // truemirror's own Deny ACLs, which keep producers off a standby topic, make Write look
+    // missing. No grant can override them, so Write counts as present on such topics.
     if permissions.values().any(|bits| lacks(*bits, WRITE)) {
         let like = rule(&"".into());
         let fences = acls::describe_acls_like(&connection, &like, true, connected.time_limit).await;

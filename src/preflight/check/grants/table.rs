@@ -27,7 +27,7 @@ impl Permission {
     }
 }
 
-/// The operations of one cell of the table.
+/// Returns the operations that the table requires for this condition, resource and cluster.
 pub(in crate::check) fn required(when: When, on: Resource, side: Side) -> Vec<Operation> {
     let rows = PERMISSIONS
         .iter()
@@ -39,9 +39,9 @@ pub(in crate::check) fn required(when: When, on: Resource, side: Side) -> Vec<Op
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
     Always,
-    /// Control records from Kafka 3.8 on.
+    /// The destination runs Kafka 3.8 or later, where writing control records needs Alter.
     Markers,
-    /// Control records before Kafka 3.8.
+    /// The destination is older than Kafka 3.8, so writing control records needs ClusterAction.
     OldMarkers,
     /// The source supports group configs.
     SourceGroupConfigs,
@@ -52,24 +52,31 @@ pub enum When {
     Quotas,
     /// The mirror has a topic prefix and syncs consumer offsets.
     CarriedCommits,
+    /// The mirror is one of two that run in opposite directions.
     Pair,
-    /// The clients of a pair have one bootstrap address.
+    /// Clients use one bootstrap address for both clusters.
     SharedAddress,
     /// A diverged topic may be truncated or recreated, which any failback can require.
     Repair,
+    /// A repair first saves the records that it removes to a *rescue topic*.
     Rescue,
+    /// A repair deletes and recreates the topic.
     Recreation,
     /// The mirror removes the copies of deleted topics.
     KeepDeleted,
+    /// truemirror may briefly join the destination as a broker.
     Takeover,
+    /// `truemirror switch`, the planned move of the clients to the other cluster.
     Switch,
+    /// `truemirror replay`, which sends the records of a rescue topic to the active cluster.
     Replay,
+    /// `truemirror drill`, which rehearses a failover on topics and groups of its own.
     Drill,
     /// A drill of a mirror that syncs consumer offsets.
     DrillCommits,
 }
 
-/// Resources by their role. The configuration gives their names.
+/// Resources by their role. Their actual names come from the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource {
     /// The mirrored topics, including the topic prefix on the destination.
@@ -78,6 +85,7 @@ pub enum Resource {
     Originals,
     StateTopic,
     RescueTopics,
+    /// The topic in which `truemirror replay` stores its progress.
     ReplayJournal,
     DrillTopics,
     AllTopics,
@@ -87,6 +95,7 @@ pub enum Resource {
     OwnGroup,
     DrillGroups,
     AllGroups,
+    /// The transactional ids of `truemirror replay`.
     ReplayIds,
     AllTransactionalIds,
     Cluster,
@@ -103,8 +112,8 @@ pub const PERMISSIONS: &[Permission] = &[
         source: ORIGINAL,
         destination: COPY,
     },
-    // The source may also be a destination, now or after a failback. Without this permission, its
-    // state topic is invisible.
+    // The source may also be a destination, now or after a failback, and then has a state topic
+    // too. Without this permission, truemirror could not see it.
     Permission {
         when: When::Always,
         on: Resource::StateTopic,
@@ -168,39 +177,41 @@ pub const PERMISSIONS: &[Permission] = &[
         source: &[DESCRIBE_CONFIGS],
         destination: &[ALTER_CONFIGS],
     },
-    // Syncing an offset from a mirrored topic on the source back to the original topic needs Read
-    // on the original. The other direction has its own configuration, usually with the same
-    // patterns.
+    // With a topic prefix, a group may consume the prefixed copy of a topic on the source whose
+    // original is on the destination. Committing its offset for the original needs Read on that
+    // topic. The originals are selected by the other direction's configuration, which usually has
+    // the same patterns as this one.
     Permission {
         when: When::CarriedCommits,
         on: Resource::Originals,
         source: &[],
         destination: &[READ],
     },
-    // A pair removes the synced offsets of a deleted group.
+    // When a group is deleted on the source, its synced offsets are removed on the destination.
     Permission {
         when: When::Pair,
         on: Resource::Groups,
         source: &[],
         destination: &[DELETE],
     },
-    // Only InitProducerId shows the source's producer IDs. Alter is for the read fence and
-    // elections.
+    // Only InitProducerId reveals which producer IDs the source hands out. Alter is needed for the
+    // ACLs that deny Read on the standby, and for leader elections.
     Permission {
         when: When::SharedAddress,
         on: Resource::Cluster,
         source: &[IDEMPOTENT_WRITE],
         destination: &[ALTER],
     },
-    // After a repair truemirror moves every group that would skip records.
+    // After a repair, truemirror resets the offsets of every group that would otherwise skip
+    // records.
     Permission {
         when: When::Repair,
         on: Resource::AllGroups,
         source: &[],
         destination: &[READ],
     },
-    // A repair waits for open transactions, and a coordinator lists only the transactional ids on
-    // which truemirror has Describe.
+    // A repair waits for open transactions, and a transaction coordinator lists only the
+    // transactional ids on which truemirror has Describe.
     Permission {
         when: When::Repair,
         on: Resource::AllTransactionalIds,
@@ -213,14 +224,16 @@ pub const PERMISSIONS: &[Permission] = &[
         source: &[],
         destination: OWN_TOPIC,
     },
-    // Before deleting a topic, truemirror validates its replacement under such a name.
+    // Before deleting a topic, truemirror validates the creation of its replacement. The real name
+    // is still taken, so it uses the name of a rescue topic for that.
     Permission {
         when: When::Recreation,
         on: Resource::RescueTopics,
         source: &[],
         destination: &[CREATE],
     },
-    // The old records of a recreated topic go to a rescue topic, which expires.
+    // When a source topic is recreated, the records of its old copy are saved to a rescue topic,
+    // which is deleted when it expires.
     Permission {
         when: When::KeepDeleted,
         on: Resource::RescueTopics,
@@ -240,23 +253,24 @@ pub const PERMISSIONS: &[Permission] = &[
         source: &[],
         destination: &[DESCRIBE, ALTER, CLUSTER_ACTION, DESCRIBE_CONFIGS],
     },
-    // The controller can place a new partition of any topic on truemirror, which must see it to
-    // move it away.
+    // While truemirror is registered as a broker, the controller can assign it a new partition of
+    // any topic. truemirror must see that partition to move it away.
     Permission {
         when: When::Takeover,
         on: Resource::AllTopics,
         source: &[],
         destination: &[DESCRIBE],
     },
-    // A switch sets the write fence and raises leader epochs through elections. The failback
-    // replaces the ACLs.
+    // A switch creates ACLs that deny Write, and raises leader epochs through elections. A failback
+    // replaces those ACLs.
     Permission {
         when: When::Switch,
         on: Resource::Cluster,
         source: &[ALTER],
         destination: &[ALTER],
     },
-    // A switch waits for the transactions that have no record yet.
+    // A switch waits for open transactions, including those that have not written a record yet and
+    // so can only be found by listing them.
     Permission {
         when: When::Switch,
         on: Resource::AllTransactionalIds,
@@ -269,7 +283,8 @@ pub const PERMISSIONS: &[Permission] = &[
         source: &[WRITE],
         destination: &[],
     },
-    // Rescue topics may be left from a time when the policy was different.
+    // A replay reads rescue topics even if the current policy creates none, because they may be
+    // left from an earlier policy.
     Permission {
         when: When::Replay,
         on: Resource::RescueTopics,

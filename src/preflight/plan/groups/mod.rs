@@ -74,8 +74,9 @@ fn add_moved_groups(clusters: &MirrorClusters<'_>, moved: &MovedGroups, rows: &m
     }
 }
 
-/// The `continued` topics whose existing consumer offsets on the destination `run` treats as its
-/// own, and may therefore rewind. They are not truncated, so they have no new end offsets.
+/// Of the existing topics that `run` continues to mirror, returns those whose consumer offsets on
+/// the destination it treats as its own, and may therefore rewind. These topics are not truncated,
+/// so each maps to an empty set of new end offsets.
 async fn inheriting_topics(
     clusters: &MirrorClusters<'_>,
     mut continued: Vec<Arc<str>>,

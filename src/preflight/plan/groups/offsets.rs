@@ -1,6 +1,7 @@
 //! The part of `truemirror plan` that lists the consumer offsets that `run` would commit on the
 //! destination, one row per group. `domain::groups` chooses the offsets. `run` rewinds only offsets
-//! that it committed itself or has *inherited*, by taking over an existing topic.
+//! that it committed itself or has *inherited*: those that a destination topic already had when
+//! `run` began to mirror into it.
 //!
 //! Each broker is asked for the groups that it coordinates, because FindCoordinator would make the
 //! brokers create `__consumer_offsets`.
@@ -64,8 +65,8 @@ impl DestinationOffsets {
             || own.is_some_and(|own| own.has(name.partition, offset))
     }
 
-    /// True if `run` would rewind the group from this offset, because the records before it are
-    /// gone.
+    /// True if `run` would rewind the group because its committed `offset` lies beyond the point at
+    /// which the destination's log was, or would be, truncated.
     fn is_rewound(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         let own = own_offsets(&self.records, &name.topic, group);
         let cuts = self.inherited.get(&name.topic);
@@ -347,7 +348,7 @@ fn group_row(
                 committed += 1;
                 limited += usize::from(!exact);
             }
-            // An equal offset with other metadata is committed, too.
+            // An equal offset is committed too if its metadata differs.
             OffsetVerdict::Equal => {
                 let is_exact = present.is_some_and(|present| present.offset == at_source.offset);
                 committed += usize::from(is_exact && present != Some(at_source));
