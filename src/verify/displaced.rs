@@ -11,8 +11,9 @@ use truemirror_kafka::records::reader::ReadError;
 use super::alignment::Request;
 
 impl Request {
-    /// Replaces a difference in a batch of the mirror with the record that has displaced the batch.
-    /// Returns other failures as they are.
+    /// If `failure` is a difference in one of the mirror's own batches, looks for a batch of
+    /// another producer just before it, and returns that batch as the failure. Returns other
+    /// failures as they are.
     pub(super) async fn first_cause(
         &self,
         failure: AlignFailure,
@@ -26,8 +27,9 @@ impl Request {
         let written_from = self.common.adopted_below.unwrap_or(i64::MAX);
 
         let mut offset = difference_offset;
-        // An owner sends no further batch before it has seen the offset of the first batch in
-        // flight.
+        // The mirror sends no further batch before it has seen the offset of the first batch in
+        // flight. So at most `MAX_IN_FLIGHT` of its batches can follow the other producer's record,
+        // and the search goes back no further.
         for _ in 0..=MAX_IN_FLIGHT {
             if offset < written_from.max(log_start) {
                 break;

@@ -27,8 +27,8 @@ pub struct Ends {
     pub last_stable: i64,
 }
 
-/// The offsets of every partition, or why they are unknown. Retries retriable errors until the
-/// retry timeout in `options` expires.
+/// Returns the offsets of each partition, or the error that prevented reading them. Retries
+/// retriable errors until the retry timeout in `options` expires.
 #[truemirror_host::boxed]
 pub async fn read_ends(
     cluster: &Cluster,
@@ -61,7 +61,8 @@ pub async fn read_ends(
         }
         sleep(pause).await;
 
-        // Without metadata, the next attempt fails with its own cause.
+        // A failed metadata refresh is ignored, because the next attempt then fails with an error
+        // of its own.
         let topics = pending
             .iter()
             .map(|partition| Arc::clone(&partition.topic))

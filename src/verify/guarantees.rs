@@ -26,7 +26,8 @@ impl Guarantees {
         }
     }
 
-    /// True if the record stays although a later record has its key.
+    /// True if `min.compaction.lag.ms` still protects the record, even if a later record has the
+    /// same key.
     pub(super) fn keeps_version(self, record: &Record) -> bool {
         is_younger(record, self.compaction_lag_ms)
     }

@@ -10,7 +10,8 @@ use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_wire::fillers::{FILLER_TIME, is_filler};
 use truemirror_wire::records::Record;
 
-/// The numbers of offsets at the end of a copy that are searched for a record, one after the other.
+/// How many offsets at the end of the copy are searched for a record. Each size is tried only if
+/// the previous one has found nothing.
 const WINDOWS: [i64; 3] = [2, 100, 10_000];
 
 /// False if the `original` has lost the last record in `range` of its `copy`, or has another record
@@ -24,7 +25,8 @@ pub async fn is_in_original(
     copy: &Log,
     range: Range<i64>,
 ) -> Result<bool, ReadError> {
-    // A stopped topic can have an open transaction of its clients.
+    // Once mirroring has stopped, clients write to the topic and may have a transaction open. A
+    // committed read would end there, so both logs are read uncommitted.
     let reader = |log: &Log, range| log.read(range, ReadUncommitted).sparing();
 
     for window in WINDOWS {
@@ -40,14 +42,16 @@ pub async fn is_in_original(
     Ok(true)
 }
 
-/// The last record that is no part of an aborted transaction. A transaction without its end in the
-/// range counts as aborted.
+/// Returns the last record that is not part of an aborted transaction. A transaction whose marker
+/// is not in the range counts as aborted.
 async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadError> {
     let mut last = None;
     let mut undecided = None;
 
     while let Some(mut batch) = reader.next().await? {
-        // A filler of a bulk fill can stand for a marker or an aborted record of the source.
+        // Fillers are skipped. These are the placeholder records that truemirror writes at offsets
+        // without a visible record, so the source may have a transaction marker or an aborted
+        // record there.
         let record = batch
             .records
             .drain(..)
@@ -77,7 +81,9 @@ async fn has_record(mut reader: VisibleReader, record: &Record) -> Result<bool, 
     match reader.next().await {
         Ok(Some(batch)) => Ok(match batch.records.first() {
             Some(at_source) => same(at_source, record),
-            // Compaction leaves a hole, and a transaction's marker is another history.
+            // The original has no record at this offset. Compaction explains that, unless the
+            // offset holds a transaction marker: then the original was written differently from the
+            // copy.
             None => batch.aborts.is_none() || batch.base_offset != record.offset,
         }),
         Ok(None) => Ok(true),

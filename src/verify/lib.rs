@@ -51,11 +51,12 @@ pub use self::sample::Sample;
 pub use self::sides::{BothTopics, Sides, Unread};
 pub use self::surplus::{NoSurplus, Surplus};
 
-/// The partitions of one topic that a preview, a rescue or a repair reads at the same time. Each
-/// needs some dozen round trips, and holds a response of about 1 MiB from both clusters.
+/// How many partitions of one topic are read at the same time when diverged records are previewed,
+/// saved to a rescue topic, or removed. Each partition needs some dozen round trips, and holds a
+/// response of about 1 MiB from both clusters.
 pub const PARTITIONS_AT_ONCE: usize = 16;
 
-/// Topics whose configs one request describes.
+/// The maximum number of topics in one DescribeConfigs request.
 const CONFIGS_AT_ONCE: usize = 200;
 
 /// How to compare.
@@ -147,25 +148,30 @@ pub enum VerifyError {
     Part(#[from] JoinError),
 }
 
-/// The facts about a partition that only the state topics have.
+/// What truemirror has stored about a partition's past, in its state topics on both clusters. The
+/// logs themselves do not show these facts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PartitionHistory {
+    /// The records that both logs share from earlier mirroring.
     pub common: CommonRecords,
     /// The topic was compacted below this offset, whatever its `cleanup.policy` is now.
     pub compacted_below: i64,
-    /// A switch has moved the partition at this offset. Later records are not copies.
+    /// A planned switch has moved the partition's clients to the destination at this offset. Later
+    /// records are not copies.
     pub switched_at: Option<i64>,
 }
 
-/// The history of a partition, by the ids of its source topic and its destination topic.
+/// Looks up the `PartitionHistory` of a partition, given the ids of its source topic and its
+/// destination topic.
 pub type HistoryOf<'a> =
     &'a (dyn Fn(&TopicPartition, BySide<TopicId>) -> PartitionHistory + Send + Sync);
 
 /// Compares every topic for which `is_selected` is true, up to the ends that both sides have at the
 /// start. Internal topics are left out.
 ///
-/// The `history` keeps some things from counting as differences: aborted transactions and retention
-/// from a time when the destination was an ordinary topic, and the holes of an earlier compaction.
+/// Some things do not count as differences if `history` explains them: aborted transactions and
+/// retention from a time when the destination was an ordinary topic, and records that were removed
+/// while the topic was still compacted.
 ///
 /// # Errors
 /// If a cluster does not list its topics. Errors of one partition are in its report.
@@ -228,7 +234,8 @@ pub async fn verify(
             destination: topics.destination_id,
         };
 
-        // A moved topic belongs to its applications, which may add partitions.
+        // After a switch, applications use the destination topic and may add partitions to it. Such
+        // a partition is missing at the source, but is not a difference.
         let first = TopicPartition::of(&partition.topic, 0);
         if !source_ends.contains_key(partition) && history(&first, ids).switched_at.is_some() {
             continue;
@@ -319,7 +326,7 @@ fn partitions_of(topics: &TopicsByName<'_>, names: &[Arc<str>]) -> Vec<TopicPart
 
 type EndsByPartition = HashMap<TopicPartition, Result<Ends, EndsError>>;
 
-/// The ends of both logs, or the report of a partition that cannot be compared.
+/// Returns the ends of both logs, or the final report if the partition cannot be compared.
 fn both_ends(
     partition: &TopicPartition,
     source: &EndsByPartition,
@@ -348,8 +355,9 @@ fn both_ends(
     }
 }
 
-/// The topics that at least one cluster compacts, with the compaction guarantees of the copy. Also
-/// returns a note for each cluster that does not return its configs.
+/// Returns the topics that at least one cluster compacts, each with what its compaction configs
+/// guarantee. The destination's configs take precedence. Also returns a message for the report if a
+/// cluster does not return its configs.
 async fn compacted_topics(
     source: &Cluster,
     destination: &Cluster,

@@ -26,7 +26,8 @@ pub enum TailReadError {
     Records(#[from] ReadError),
 }
 
-/// The offsets of the last request below `end`, if it may be misplaced. Usually reads two batches.
+/// Returns the offsets that the last append below `end` has written, if that append may be
+/// misplaced. Usually reads two batches.
 #[truemirror_host::boxed]
 pub async fn read_unconfirmed(
     copy: &Log,
@@ -58,8 +59,9 @@ pub async fn read_unconfirmed(
     }
 }
 
-/// True if the copy has control records in place of a source record, or a batch before its true
-/// offset. The usual comparison judges all other differences.
+/// True if, at `offsets`, the copy has control records in place of a source record, or has a batch
+/// at a lower offset than the source has it. All other differences are left to the usual
+/// comparison.
 #[truemirror_host::boxed]
 pub async fn is_misplaced(
     source: &Log,
@@ -79,7 +81,8 @@ pub async fn is_misplaced(
     })
 }
 
-/// The first record that consumers see from `offset` on, within the reach of an overlap.
+/// Returns the first record that consumers see from `offset` on. Searches only `MAX_OFFSETS`, the
+/// most by which an append can be misplaced.
 async fn next_record(log: &Log, offset: i64) -> Result<Option<Record>, TailReadError> {
     let kinds = [OffsetKind::LogStart, OffsetKind::LastStable];
     let ends = LogEnds::new(

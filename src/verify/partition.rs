@@ -29,11 +29,14 @@ pub(super) struct PartitionCheck {
     pub(super) progress: Arc<Progress>,
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
-    /// Compare only the offsets below that of a switch.
+    /// The offset at which a planned switch moved the clients to the destination. Only the offsets
+    /// below it are compared.
     pub(super) switched_at: Option<i64>,
+    /// The records that both logs share from earlier mirroring.
     pub(super) common: CommonRecords,
     /// The topic is or was compacted below this offset.
     pub(super) compacted_below: i64,
+    /// Says which records compaction cannot have removed yet.
     pub(super) guarantees: Guarantees,
     pub(super) source_ends: Ends,
     pub(super) destination_ends: Ends,
@@ -58,7 +61,8 @@ fn plan(source: LogRange, destination: LogRange, last: Option<i64>) -> Plan {
     let start = last
         .map_or(first, |count| first.max(end.saturating_sub(count.max(0))))
         .min(end.max(first));
-    // Report a late start only if the beginning is compared.
+    // A destination log that starts later than the source's is reported only if the comparison
+    // includes the beginning of the logs.
     let compares_beginning = last.is_none() || start == first;
 
     Plan {
@@ -145,7 +149,7 @@ impl PartitionCheck {
         u64::try_from(range.end.saturating_sub(range.start)).unwrap_or(0)
     }
 
-    /// Compares the partition. An error becomes its outcome.
+    /// Compares the partition. A read error is reported as the outcome.
     pub(super) async fn run(mut self) -> PartitionReport {
         let unreadable = |unread: &Unread| Outcome::Unreadable {
             reason: chain(unread).to_string(),
@@ -222,8 +226,9 @@ impl PartitionCheck {
         let mut comparer = Comparer::compacted_below(self.compacted_below);
         report.lag_offsets = plan.lag_offsets;
 
-        // Aborted records of the destination's own clients are no difference. A committed read ends
-        // at an open transaction.
+        // If the destination was once an ordinary topic, its own clients may have left aborted
+        // records, which are not a difference. A committed read skips them. But it would end at an
+        // open transaction, so it is used only if the range has none.
         let reads_committed = plan.range.start < self.common.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
         let isolation = if reads_committed {
@@ -284,8 +289,9 @@ impl PartitionCheck {
         }
 
         if difference.is_none() && transactional {
-            // Only a foreign writer uses transactions at the destination. An aborted one hides its
-            // records from read_committed consumers.
+            // truemirror never writes transactions to the destination, so another producer wrote
+            // these. An aborted transaction hides its records from read_committed consumers, so the
+            // range is compared again as they see it.
             let mut comparer = Comparer::compacted_below(self.compacted_below);
             let mut pass = Pass::new(sides, plan.range, ReadCommitted);
             difference = pass
@@ -321,7 +327,8 @@ impl PartitionCheck {
             None => Outcome::Equal,
         };
 
-        // A difference in a sample makes its partition FAILED, and a timestamp lookup does not
+        // Timestamp lookups are not compared in a sample. A sample is a running mirror's background
+        // check, where any difference makes the partition FAILED, and a differing lookup does not
         // justify that.
         if report.outcome == Outcome::Equal && self.sample.is_none() {
             pass.probes.compare(sides, report).await;
@@ -329,7 +336,7 @@ impl PartitionCheck {
         Ok(())
     }
 
-    /// True if consumers get a record from one of both logs.
+    /// True if consumers can read a record from at least one of the two logs.
     async fn has_records(&self) -> Result<bool, Unread> {
         for (side, ends) in [
             (Side::Source, self.source_ends),
@@ -348,9 +355,9 @@ impl PartitionCheck {
         Ok(false)
     }
 
-    /// Finds the first record that one side of a compacted topic lacks permanently, because it has
-    /// no later record with that key after the range either. Reads the record again on the other
-    /// side to show its content.
+    /// For a compacted topic, finds the first record that one side lacks although compaction cannot
+    /// explain it: that side has no later record with the same key, not even after the range. Reads
+    /// the record again on the other side to show its content.
     async fn first_lacking_record(
         &self,
         comparer: &mut Comparer,
@@ -404,8 +411,9 @@ impl PartitionCheck {
         }))
     }
 
-    /// Checks whether consumers see any record beyond the source's end. Control batches there are
-    /// not a difference: a stopped mirror may have written one as a fence.
+    /// Checks whether consumers of the destination see any record beyond the source's end. Control
+    /// batches there are not a difference: when mirroring stops, truemirror may write one with a
+    /// higher producer epoch, so that brokers reject its late requests.
     async fn describe_ahead(
         &self,
         ahead: LogRange,
@@ -449,7 +457,7 @@ fn is_trimmed(unread: &Unread) -> bool {
     )
 }
 
-/// The difference at the lower offset.
+/// Returns the difference at the lower offset.
 fn earlier(a: Option<Difference>, b: Option<Difference>) -> Option<Difference> {
     match (a, b) {
         (Some(a), Some(b)) => Some(if b.offset < a.offset { b } else { a }),
@@ -464,7 +472,8 @@ mod tests {
     #[test]
     fn the_compared_range_is_limited_to_the_offsets_that_both_logs_have() {
         let range = |start, end| LogRange { start, end };
-        // Source, destination, last; range, lag, late start, ahead.
+        // Each case has the source's offsets, the destination's, and `last`. Then follows the
+        // expected plan: range, lag, late start, ahead.
         for (source, destination, last, wanted) in [
             ((0, 10), (0, 10), None, ((0, 10), 0, None, None)),
             ((0, 10), (0, 7), None, ((0, 7), 3, None, None)),
@@ -499,7 +508,8 @@ mod tests {
     #[test]
     fn a_sampled_comparison_ignores_offsets_outside_the_sample() {
         let range = |start, end| LogRange { start, end };
-        // Source, destination, sample; range, late start.
+        // Each case has the source's offsets, the destination's, and the sample. Then follow the
+        // expected range and late start.
         for (source, destination, sample, compared, late_start) in [
             ((0, 10), (0, 10), (5, 8), (5, 8), None),
             ((0, 10), (0, 12), (5, 12), (5, 10), None),
@@ -510,7 +520,7 @@ mod tests {
             // The copy lacks records of the sample.
             ((0, 10), (6, 10), (5, 8), (6, 8), Some(6)),
             ((0, 10), (9, 10), (5, 8), (9, 9), Some(9)),
-            // The copy lacks others.
+            // The copy lacks only records outside the sample.
             ((0, 10), (3, 10), (5, 8), (5, 8), None),
         ] {
             let source = range(source.0, source.1);

@@ -14,14 +14,15 @@ use super::times::Probes;
 use super::zip::{DESTINATION, Entry, SOURCE, ZipEvent, ZipReader};
 use crate::comparer::{Comparer, Mismatch};
 
-/// The reasons of a [`Difference`] if one side has no record.
+/// The reasons of a [`Difference`] in which one side has no record.
 pub(super) const MISSING: &str = "the record is missing at the destination";
 pub(super) const SURPLUS: &str = "only the destination has a record here";
 const CLEANED_EARLY: &str = "the destination lacks a record that min.compaction.lag.ms \
                              guarantees; wait with a failover until this time has passed, or \
                              mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again";
 
-/// The progress of one attempt. Dropping it without `keep` undoes that progress.
+/// What one attempt to compare a partition has added to the progress counters. Dropping it without
+/// calling `keep` subtracts that again.
 pub(super) struct Counted<'a> {
     progress: &'a Progress,
     offsets: u64,
@@ -49,7 +50,8 @@ impl<'a> Counted<'a> {
         self.records = self.records.saturating_add(more);
     }
 
-    /// Ends the partition: all planned offsets count as done.
+    /// Called when the comparison of the partition has ended. Keeps the progress, and counts all
+    /// `planned` offsets as done.
     pub(super) fn keep(mut self, planned: u64) {
         let rest = planned.saturating_sub(self.offsets);
         Progress::add(&self.progress.offsets_done, rest);
@@ -154,7 +156,7 @@ impl<'s> Pass<'s> {
         Ok(None)
     }
 
-    /// The content of a log at the position, for an operator.
+    /// Describes for an operator what one log has at the current position.
     async fn describe(&self, side: Side, entry: Entry<'_>) -> Result<String, Unread> {
         let here = match (entry.record, entry.batch.and_then(|batch| batch.aborts)) {
             (Some(record), _) => return Ok(describe(record)),

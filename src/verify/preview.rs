@@ -16,8 +16,9 @@ use super::bounds::read_bounds;
 use super::{BothTopics, VerifyOptions};
 
 impl BothTopics<'_> {
-    /// Compares a partition as its owner will. `state` is its recorded state, and `common` has the
-    /// history of all partitions of the topic.
+    /// Compares both logs of a partition exactly as the process that mirrors it will. `state` is
+    /// the partition's stored state. `common` says, for each partition of the topic, which records
+    /// both logs share from earlier mirroring.
     pub async fn preview_alignment(
         self,
         key: &MirrorPartition,

@@ -104,10 +104,10 @@ pub struct VerifyReport {
     pub partitions: Vec<PartitionReport>,
     /// Topics that only the source has: each is a difference.
     pub missing_topics: Vec<Arc<str>>,
-    /// Topics that only the destination has. They are no difference, because nothing says that they
-    /// are mirrored.
+    /// Topics that only the destination has. They do not count as differences, because nothing says
+    /// that they are mirrored.
     pub only_at_destination: Vec<Arc<str>>,
-    /// The assumptions of the comparison.
+    /// Messages about assumptions that the comparison had to make.
     pub notes: Vec<String>,
     /// How long it took.
     pub duration: Duration,

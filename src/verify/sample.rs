@@ -24,7 +24,8 @@ pub struct Sample {
     pub partition: TopicPartition,
     /// The ids of the topic and of its copy.
     pub topic_ids: BySide<TopicId>,
-    /// What the state topics know: the destination may have been an ordinary topic before.
+    /// What truemirror has stored about the partition's past, for example that the destination was
+    /// once an ordinary topic.
     pub history: PartitionHistory,
     /// The offsets.
     pub offsets: LogRange,
@@ -33,7 +34,8 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Compares these offsets, as far as both logs have them. An error becomes the outcome.
+    /// Compares these offsets, as far as both logs have them. A read error is reported as the
+    /// outcome.
     #[truemirror_host::boxed]
     pub async fn compare(self) -> PartitionReport {
         let both = BothTopics {
@@ -68,7 +70,9 @@ impl Sample {
             return report;
         }
 
-        // Where the topic is or was compacted, each side may lack records that the other still has.
+        // The comparison above assumed that the topic is not compacted. Where it is or was, each
+        // side may lack records that the other still has, so those offsets are compared again with
+        // that in mind.
         let is_compacted_now = may_be_compacted(&job.sides).await;
         let compacted_below = job.sides.compacted_below(is_compacted_now);
         if self.offsets.start >= compacted_below {

@@ -83,8 +83,9 @@ impl BothTopics<'_> {
         }
     }
 
-    /// Both logs with short timeouts, for the comparison before mirroring. One that waits for a
-    /// slow broker ends soon, so that others can run, and is repeated later.
+    /// Returns both logs with short timeouts, for the comparison that runs before mirroring starts.
+    /// A comparison that waits for a slow broker then ends soon, so that those of other partitions
+    /// can run. It is repeated later.
     pub fn to_align(self, partition: &TopicPartition, timeout: Duration) -> Sides {
         let options = VerifyOptions {
             request_timeout: timeout.min(TIMEOUT),
@@ -101,7 +102,8 @@ pub struct Sides {
     pub(super) source: Log,
     pub(super) destination: Log,
     pub(super) options: VerifyOptions,
-    /// The state topics say that the topic was compacted below this offset.
+    /// According to truemirror's stored state, the topic was compacted below this offset, even if
+    /// it is not compacted now.
     pub(super) noted_compaction_end: i64,
 }
 
@@ -110,8 +112,8 @@ impl Sides {
         &self.source.partition
     }
 
-    /// Adds the [bound](truemirror_domain::records::compaction::CompactionNotes::compacted_below)
-    /// of an earlier compaction.
+    /// Sets the [offset](truemirror_domain::records::compaction::CompactionNotes::compacted_below)
+    /// below which the topic was compacted in the past.
     pub fn once_compacted_below(self, offset: i64) -> Self {
         Self {
             noted_compaction_end: offset,
@@ -119,7 +121,7 @@ impl Sides {
         }
     }
 
-    /// Below this offset either log may lack records that a cleaner has removed.
+    /// Returns the offset below which either log may lack records that the log cleaner has removed.
     pub(super) fn compacted_below(&self, is_compacted_now: bool) -> i64 {
         if is_compacted_now {
             ALL_OFFSETS
@@ -162,9 +164,10 @@ impl Sides {
         }
     }
 
-    /// The destination's batch, unless it is damaged. If the broker does not respond in time, or if
-    /// the log has changed since its ends were read, the comparison ends, because the producer of
-    /// the batch is still unknown.
+    /// Reads the destination's batch at `offset`, so that the caller can see its producer. Returns
+    /// `None` if there is none or it is damaged. Fails if the broker does not respond in time, or
+    /// if the log has changed since its ends were read: the producer is then still unknown, so the
+    /// comparison must end.
     pub(super) async fn destination_batch(
         &self,
         offset: i64,
@@ -180,8 +183,8 @@ impl Sides {
         }
     }
 
-    /// The ends at the source and at the destination. Reads the destination first: a mirror at work
-    /// then never seems to be ahead.
+    /// Reads the ends of both logs. The destination is read first, so that a running mirror never
+    /// appears to be ahead of its source.
     pub(super) async fn both_ends(&self) -> Result<BySide<Ends>, SideError> {
         let destination = self.ends(Side::Destination).await?;
         let source = self.ends(Side::Source).await?;
@@ -201,7 +204,8 @@ impl Sides {
         ends.map_err(|error| SideError::Ends { side, error })
     }
 
-    /// `None` if this side does not compact the topic.
+    /// Returns what this side's compaction configs guarantee; `None` if it does not compact the
+    /// topic.
     pub(super) async fn compaction(&self, side: Side) -> Result<Option<Guarantees>, SideError> {
         let topics = [Arc::clone(&self.partition().topic)];
         let mut compacted = BTreeMap::new();

@@ -1,6 +1,7 @@
 //! Finds the *surplus* of a diverged destination log: everything after the last offset up to which
-//! it equals the source. A repair rescues these records and truncates the log there. If compaction
-//! has also changed the part before it, the whole log is surplus. This file only reads.
+//! it equals the source. To mirror into the log again, truemirror saves these records to another
+//! topic and truncates the log there. If compaction has also changed the part before it, the whole
+//! log is surplus. This file only reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +23,7 @@ use super::sides::{SideError, Sides, Unread};
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
 use super::zip::ZipReader;
 
-/// The end of a log that only the destination has.
+/// The tail of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
     /// The offset to truncate to: the end of the last batch that stays, or the log start offset. It
@@ -39,7 +40,7 @@ pub struct Surplus {
     pub is_cleaned: bool,
 }
 
-/// Why the end is unknown: a log cannot be read now.
+/// Why the surplus is unknown: a log cannot be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct NoSurplus {
@@ -75,9 +76,9 @@ impl From<SideError> for NoSurplus {
 }
 
 impl Sides {
-    /// Compares both logs, and returns the end that only the destination has. `None` if it has
-    /// none. Does not read the records that are `common`, except for the last ones. Reads a
-    /// compacted log as a whole.
+    /// Compares both logs, and returns the tail that only the destination has, or `None` if there
+    /// is none. `common` says which records both logs share from earlier mirroring, and only the
+    /// last of those are read. A compacted log is read as a whole.
     ///
     /// # Errors
     /// See [`NoSurplus`].
@@ -87,7 +88,9 @@ impl Sides {
         let surplus = match search(&logs).await {
             Ok(surplus) => surplus,
             Err(error) => {
-                // Only a cleaner leaves a hole at the end of a log.
+                // If the destination's log ends with offsets that have no batch (a hole), the whole
+                // log is surplus. But only the log cleaner leaves such a hole, so for a topic that
+                // was never compacted the error stands.
                 if error.hole_from.is_none() || read_cleaning(&logs).await?.guarantees.is_none() {
                     return Err(error);
                 }
@@ -102,8 +105,8 @@ impl Sides {
         Ok(Some(Surplus { from, ..surplus }))
     }
 
-    /// The first offset at which the destination can have a record that the source never had; the
-    /// end of its log if it has none.
+    /// Returns the first offset at which the destination may have a record that the source never
+    /// had, or the end of its log if it has no such record.
     ///
     /// # Errors
     /// See [`NoSurplus`].
@@ -113,7 +116,7 @@ impl Sides {
     }
 }
 
-/// The end that only the destination has. It can be empty.
+/// Finds the tail that only the destination has. The result can be empty.
 #[truemirror_host::boxed]
 async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let Uncompared {
@@ -127,14 +130,17 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let overlap_end = source.last_stable.min(destination.last_stable);
     let cleaning = read_cleaning(logs).await?;
 
-    // In a compacted log, a side can have lost its tail and received other records without any
-    // visible difference. So only the leader epochs tell how far the earlier copy is still valid.
+    // In a compacted log, a side can have lost its tail and received other records at the same
+    // offsets, and compaction can then hide the difference. So only the leader epochs tell how far
+    // the records that were mirrored earlier are still the same on both sides.
     let common_end = if overlap_start < cleaning.compacted_below {
         logs.copied_end().await?
     } else {
         common.below
     };
-    // Aborted records are a difference only among the offsets that the mirror wrote.
+    // Clients that wrote to the destination may have left aborted records, which are not a
+    // difference, so their offsets need a committed read. Aborted records are a difference only
+    // among the offsets that the mirror wrote.
     let may_have_client_writes = common
         .running()
         .is_none_or(|turn| overlap_start < turn.written_from);
@@ -171,8 +177,9 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         ..count_from(sides, whole_log, truncate_at).await?
     };
 
-    // Logs that differ before their first equal record may also have differed at the offsets that
-    // the destination has removed.
+    // These are the offsets that the source has and the destination has already deleted. If the
+    // logs differ before any equal record shows that they are related, they may have differed at
+    // these offsets too.
     let removed = source.log_start..destination.log_start.min(source.high_watermark);
     let is_unrelated = !common.from_destination && !outcome.is_proved && surplus.from < surplus.end;
     let removable_below = with_removed_stop(sides, common, removed.clone())
@@ -182,15 +189,17 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         || (is_unrelated && !removed.is_empty())
         || is_replaced(sides, common, removed).await?
     {
-        // The source has records that the destination never had, or has lost. Only an empty log can
-        // take them.
+        // The source has early records that the destination never had, or has lost. They can be
+        // mirrored only into an empty log, so the whole log is surplus.
         return Ok(Surplus {
             own_from: surplus.own_from,
             ..count_from(sides, whole_log, source.log_start).await?
         });
     }
 
-    // The whole log must go if its cleaner has removed records that only the end has replaced.
+    // The destination's log cleaner may have removed earlier records because the surplus has newer
+    // ones with the same keys. Truncating the surplus would then lose those keys, so the whole log
+    // must go.
     if let Some(guarantees) = cleaning.guarantees
         && overlap_start < surplus.from
     {
@@ -207,8 +216,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
                 .uncopied
                 .map_or(common_end, |offset| offset.min(common_end));
             surplus = Surplus {
-                // The source had the records that were copied, although its cleaner has removed
-                // them.
+                // Records that were copied from the source are not the destination's own, even if
+                // the source's log cleaner has removed them since.
                 own_from: own_from.max(copied_end).min(from),
                 is_cleaned: true,
                 ..count_from(sides, whole_log, whole_log.start).await?
@@ -216,8 +225,10 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         }
     }
 
-    // The check before mirroring rejects a log that keeps the control record of a stop in place of
-    // a record, even if later records are equal and explain what one side lacks.
+    // When mirroring stops, truemirror may write a control record at an offset where the other log
+    // has a real record. The comparison that runs before mirroring starts rejects a log with such a
+    // control record, even if later records are equal and compaction explains the missing one. So
+    // if truncation would not remove it, the whole log must go.
     if let Some(offset) = outcome.at_stop
         && offset < surplus.from
     {
@@ -256,8 +267,9 @@ async fn compare_overlap(
         .await
         .map_err(Unread::destination)?;
     if !rules.common.from_destination {
-        // A source that has lost the marker of a copied transaction aborts it. The copy does not
-        // show that the records were transactional.
+        // If the source has lost the commit marker of a transaction that was already copied, it
+        // aborts that transaction. The copy does not show that the records were transactional, so
+        // the source is searched for a starting point too.
         let at_source = proof_start(sides.source.read(window, ReadCommitted), below).await;
         start = start.min(at_source.map_err(Unread::source)?);
     }
@@ -272,14 +284,15 @@ async fn compare_overlap(
         return Ok(compared);
     }
 
-    // A side has lost records since the copy, so the logs can differ earlier.
+    // The last shared records differ, or no equal record was found. One side may have lost records
+    // since they were mirrored, so the logs can differ earlier. Compare all offsets.
     rules.common_end = 0;
     compare(sides, overlap, isolation, rules).await
 }
 
-/// If a log ends with a hole, the whole log is the surplus, because no reader can reach its end.
-/// Such a hole appears if the cleaner removes the last batch that was to stay, just before a
-/// truncation.
+/// Returns the whole log as the surplus. Called if the destination's log ends with a hole (offsets
+/// without a batch), because no reader can reach the end of such a log. The hole appears if the log
+/// cleaner removes the last batch that was to stay, just before a truncation.
 async fn whole_log_with_hole(
     mut logs: Uncompared<'_>,
     mut error: NoSurplus,
@@ -314,9 +327,9 @@ async fn whole_log_with_hole(
     Err(error)
 }
 
-/// The first offset of the hole at the end of the destination's log; `in_hole` is any offset of
-/// it. Reads from `start` on, because each read that begins in the hole waits until its time limit,
-/// and this read waits at most once.
+/// Returns the first offset of the hole at the end of the destination's log; `in_hole` is any
+/// offset in it. Reads forward from `start` instead of probing: each read that begins in the hole
+/// waits until it times out, and this way that happens at most once.
 async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSurplus> {
     let mut reader = sides.destination.read(start..in_hole, ReadUncommitted);
     loop {
@@ -331,12 +344,13 @@ async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSu
     }
 }
 
-/// The work of the cleaners on both logs.
+/// How compaction may have changed the two logs.
 struct Cleaning {
-    /// The same bound that an alignment has.
+    /// Below this offset, either log may lack records because of compaction. The comparison that
+    /// runs before mirroring starts uses the same bound.
     compacted_below: i64,
-    /// `None` if no cleaner works on one of both logs, or has worked on offsets that the
-    /// destination still has.
+    /// What each side's compaction configs guarantee. `None` if neither log is compacted now, and
+    /// the destination no longer has any offset that was compacted in the past.
     guarantees: Option<BySide<Guarantees>>,
 }
 
@@ -345,7 +359,8 @@ async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
     let destination = logs.sides.compaction(Side::Destination).await?;
     let compacted_below = logs.sides.compacted_below(source.is_some());
 
-    // The configs of an earlier compaction are unknown, so it guarantees nothing.
+    // If the topic was compacted only in the past, its configs of that time are unknown, so they
+    // guarantee nothing.
     let earlier = (logs.destination.log_start < compacted_below).then(Guarantees::default);
     Ok(Cleaning {
         compacted_below,
@@ -390,9 +405,9 @@ async fn read_replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     replicas.ok_or_else(|| NoSurplus::new(format!("the destination does not list {partition}")))
 }
 
-/// The highest offset up to `from` at which the destination's `log` can be truncated without
-/// leaving a transaction open. Looks back [`COMPARED_OFFSETS`]; the comparison after the truncation
-/// finds a longer transaction.
+/// Returns the highest offset up to `from` at which the destination's `log` can be truncated
+/// without leaving a transaction open. Looks back only [`COMPARED_OFFSETS`]. If a longer
+/// transaction is left open, the comparison that follows the truncation finds it.
 async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> Result<i64, Unread> {
     if from >= log.end {
         return Ok(from);
@@ -428,9 +443,9 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
     Ok(from)
 }
 
-/// The end of the destination's last batch below `from`, else `log_start`; never more than `from`.
-/// A truncation needs the leader epoch of the preceding batch, and the cleaner may have left a hole
-/// there.
+/// Returns the end of the destination's last batch below `from`, or `log_start` if there is none;
+/// never more than `from`. The log is truncated there, because a truncation needs the leader epoch
+/// of the batch just before it, and the log cleaner may have removed the batch just before `from`.
 async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64, Unread> {
     let mut end = from;
     let mut width = 1_i64;

@@ -11,7 +11,8 @@ use super::sides::Sides;
 /// The number of records of a partition whose times are looked up.
 const PROBES: i64 = 4;
 
-/// Splits a range into equal parts, and keeps the last record with a timestamp in each.
+/// The records whose timestamps are looked up. They are chosen by splitting the compared range into
+/// equal parts, and keeping the last record with a timestamp in each.
 #[derive(Debug)]
 pub(super) struct Probes {
     part_offsets: i64,
@@ -45,15 +46,17 @@ impl Probes {
         self.records.push(OffsetAndTimestamp { offset, timestamp });
     }
 
-    /// Adds the result of the look-ups to the report of an equal partition.
+    /// Looks up the timestamps on both clusters, and adds any finding to `report`. Called only for
+    /// a partition whose records are equal.
     pub(super) async fn compare(&self, sides: &Sides, report: &mut PartitionReport) {
         let partition = sides.partition();
         let timeout = sides.options.request_timeout;
 
         let mut note = None;
         for &OffsetAndTimestamp { offset, timestamp } in &self.records {
-            // The source comes second: its retention can remove the record meanwhile, and the copy
-            // follows.
+            // The source is asked second. Its retention can delete the record at any time, and
+            // truemirror then deletes it from the copy too. In this order, a record that is gone
+            // from the copy is also gone from the source.
             let copy = look_up(&sides.destination.cluster, partition, timestamp, timeout).await;
             if let Ok(Some(copy)) = &copy
                 && copy.timestamp == timestamp

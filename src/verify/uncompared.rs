@@ -1,10 +1,10 @@
 //! Decides whether the destination's oldest records came from the source, when they cannot be
 //! compared because the source has already deleted those offsets. Records that did not must be
-//! rescued before they are removed.
+//! saved to another topic before they are removed.
 //!
-//! The recorded history of the last *turn* (a period of mirroring in one direction) says up to
-//! which offset they were copied. But the log that was read then may since have lost its tail, and
-//! have other records at the same offsets. Those have a later leader epoch.
+//! A *turn* is a period of mirroring in one direction. For the last turn, truemirror has stored up
+//! to which offset records were copied. But the log that was read then may since have lost its
+//! tail, and have other records at the same offsets. Those have a later leader epoch.
 
 use std::ops::Range;
 
@@ -18,8 +18,9 @@ use truemirror_wire::empties::is_empty;
 use super::ends::Ends;
 use super::sides::{SideError, Sides, Unread};
 
-/// True if the source has received other records at these offsets since a stopped turn copied them.
-/// The destination has `removed` the offsets.
+/// True if the source now has other records at the offsets `removed` than those that the last turn
+/// copied before it was stopped. The destination has deleted these offsets, so the records cannot
+/// be compared.
 pub(super) async fn is_replaced(
     sides: &Sides,
     common: CommonRecords,
@@ -37,15 +38,17 @@ pub(super) async fn is_replaced(
         return Ok(false);
     };
     Ok(match last_turn.history.source_epoch {
-        // A turn that ended in a gap has no epoch. Another mirror can have copied records into
-        // that gap since.
+        // No epoch is stored if the turn ended at offsets whose records had expired before they
+        // were mirrored. Another mirror may have copied records to those offsets since, which
+        // truemirror's producer id reveals.
         LeaderEpoch::NONE => is_of_truemirror(batch.producer_id),
         epoch => batch.leader_epoch > epoch,
     })
 }
 
-/// Counts the control records of the last stop at the source as shared, if the destination has
-/// `removed` their offsets. The destination lacks no record there.
+/// Returns `common`, extended over the offsets `removed` that the destination has deleted, if the
+/// source has only control records there. truemirror wrote those when the last turn, which ran in
+/// the opposite direction, was stopped. So the destination is not missing any record.
 pub(super) async fn with_removed_stop(
     sides: &Sides,
     common: CommonRecords,
@@ -71,7 +74,7 @@ pub(super) async fn with_removed_stop(
     })
 }
 
-/// Both logs, and their history.
+/// Both logs with their ends, and what is stored about the records that they share.
 #[derive(Debug)]
 pub(super) struct Uncompared<'a> {
     pub(super) sides: &'a Sides,
@@ -95,35 +98,37 @@ impl<'a> Uncompared<'a> {
         })
     }
 
-    /// The first offset below the source's log start with a record that the source may never have
-    /// had.
+    /// Returns the first offset below the source's log start at which the destination has a record
+    /// that the source may never have had.
     pub(super) async fn own_from(&self) -> Result<Option<i64>, Unread> {
         if self.range_from(0).is_empty() {
             return Ok(None);
         }
 
         let copied_end = self.copied_end().await?;
-        // The mirror has copied more since its turn was last recorded.
+        // If the turn is still running, the mirror may have copied more since its progress was last
+        // stored. So the batches that truemirror wrote in this turn count as copies too.
         let running = self.common.running();
         let running = running.filter(|turn| copied_end >= turn.copied_end);
         let copies_from = running.map_or(i64::MAX, |turn| turn.written_from);
         self.first_own_record(copied_end, copies_from).await
     }
 
-    /// Like [`Self::own_from`], for a log that the mirror has checked below `offset`. All later
-    /// batches of truemirror are copies.
+    /// Like [`Self::own_from`], for a log that the mirror has already checked below `offset`. All
+    /// later batches that truemirror wrote are copies, so only the records of clients are reported.
     pub(super) async fn written_by_client_from(&self, offset: i64) -> Result<Option<i64>, Unread> {
         self.first_own_record(offset, 0).await
     }
 
-    /// The decided offsets of the destination from `offset` up to the source's log start.
+    /// Returns the destination's offsets from `offset` up to the source's log start, but not beyond
+    /// the destination's last stable offset.
     fn range_from(&self, offset: i64) -> Range<i64> {
         let end = self.source.log_start.min(self.destination.last_stable);
         offset.max(self.destination.log_start)..end
     }
 
-    /// The first record from `offset` on that is no copy. The batches of truemirror count as copies
-    /// from `copies_from` on.
+    /// Returns the offset of the first record from `offset` on that is not a copy. Batches that
+    /// truemirror wrote count as copies from `copies_from` on.
     async fn first_own_record(&self, offset: i64, copies_from: i64) -> Result<Option<i64>, Unread> {
         let mut reader = self
             .sides
@@ -136,7 +141,8 @@ impl<'a> Uncompared<'a> {
             };
             let is_ours = is_of_truemirror(batch.producer_id);
             if is_ours && batch.records.iter().all(is_empty) {
-                // The fillers of a prefix.
+                // truemirror wrote these empty records only to use up the offsets below the
+                // source's log start.
                 continue;
             }
             if !is_ours || batch.base_offset < copies_from {
@@ -146,8 +152,9 @@ impl<'a> Uncompared<'a> {
         Ok(None)
     }
 
-    /// The end of the records that the newest turn copied, and that the log from which it read has
-    /// not lost.
+    /// Returns the offset below which the records that the last turn copied are still in the log
+    /// from which they were copied. It is lower than the stored offset if that log has lost its
+    /// tail since.
     pub(super) async fn copied_end(&self) -> Result<i64, Unread> {
         let Some(history) = self.common.fact.map(|fact| fact.history) else {
             return Ok(0);
@@ -163,12 +170,14 @@ impl<'a> Uncompared<'a> {
             return Ok(end);
         }
         if history.source_epoch == LeaderEpoch::NONE {
-            // Without proof, the records of an old source count as its own.
+            // Without a leader epoch, nothing proves that the log still has the copied records. If
+            // it is the source, they are assumed to be there. If it is now the destination, all its
+            // records count as its own.
             return Ok(if side == Side::Source { end } else { 0 });
         }
 
-        // A binary search for the end of the epoch. The first probe is at the last offset, which
-        // settles the usual case.
+        // A binary search for the end of the leader epoch in which the last record was copied. The
+        // first probe is at the last offset, which settles the usual case.
         let mut kept_end = ends.log_start;
         let mut lost_from = end;
         let mut start = end.saturating_sub(1);

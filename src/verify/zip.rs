@@ -15,7 +15,7 @@ use super::sides::Unread;
 pub(crate) const SOURCE: usize = 0;
 pub(crate) const DESTINATION: usize = 1;
 
-/// The content of one log at an offset. A hole has no batch.
+/// What one log has at an offset. `batch` is `None` if no batch covers the offset.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Entry<'z> {
     pub(crate) batch: Option<&'z VisibleBatch>,
@@ -46,8 +46,9 @@ impl<'z> RecordsAtOffset<'z> {
             .is_some_and(|batch| is_of_truemirror(batch.producer_id))
     }
 
-    /// The offset, if a batch of truemirror begins here in one log, and the other log has no record
-    /// here. Such a batch may have landed before its true offset.
+    /// Returns the offset, if a batch that truemirror wrote begins here in one log, and the other
+    /// log has no record here. Such a batch may have been appended at a lower offset than the one
+    /// its records have in the other log.
     pub fn early_copy(self) -> Option<i64> {
         let batch = match self.records() {
             (Some(_), None) => self.source.batch?,
@@ -58,7 +59,8 @@ impl<'z> RecordsAtOffset<'z> {
             .then_some(self.offset)
     }
 
-    /// The record that a truncation would remove permanently.
+    /// Returns the destination's record unless the source has the same one. Such a record must be
+    /// saved before a truncation, or it is lost permanently.
     pub fn to_rescue(self) -> Option<&'z Record> {
         if self.is_equal() {
             return None;
@@ -117,7 +119,7 @@ impl Position {
     }
 }
 
-/// The pure part: batches go in, and steps come out.
+/// Walks batches that are already in memory, one event at a time. It does no I/O.
 #[derive(Debug)]
 pub(crate) struct Zip {
     logs: Vec<Position>,
@@ -202,7 +204,7 @@ impl ZipReader {
         Self { zip, readers }
     }
 
-    /// The next batch or pair; `None` at the end.
+    /// Advances to the next batch or the next offset with a record; `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<ZipEvent>, Unread> {
         loop {
             match self.zip.step() {
@@ -221,7 +223,7 @@ impl ZipReader {
         Ok(None)
     }
 
-    /// Reads the next batch of all logs that are used up, at the same time.
+    /// Reads the next batch, concurrently, for each log whose current batch is used up.
     #[truemirror_host::boxed]
     async fn read(&mut self) -> Result<(), Unread> {
         let mut reads = Vec::new();

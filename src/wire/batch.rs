@@ -349,8 +349,8 @@ pub fn rewrite_header(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
     with_header(batch, 0, stamp)
 }
 
-/// As [`rewrite_header`], for a follower, which takes the offsets from the batch. The leader that
-/// serves it sets its epoch.
+/// Like [`rewrite_header`], but keeps the base offset, because a follower takes the offsets from
+/// the batch. The leader epoch is filled in later, by the code that serves the batch as its leader.
 pub fn rewrite_for_follower(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
     with_header(batch, batch.header.base_offset, stamp)
 }

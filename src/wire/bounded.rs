@@ -370,7 +370,8 @@ impl Reader {
 
         let mut elements = Vec::with_capacity(count.min(RESERVED_ELEMENTS));
         for _ in 0..count {
-            // The element before this one has named its own fields.
+            // Decoding the previous element has changed the field name that errors report, so
+            // restore it.
             self.field = field;
             elements.push(element(self)?);
         }

@@ -1,7 +1,7 @@
-//! Encodes and decodes the state topic record (type 40) in which a site of a mirrored pair stores
-//! its operator commands: its own last switch or failover, and the last command that it has
-//! accepted from the other site. There is one record for each topic, and one for topics that are
-//! created later. `domain` interprets them.
+//! Encodes and decodes the state topic record (type 40) in which a site stores its operator
+//! commands, when two sites can mirror to each other: its own last switch or failover, and the last
+//! command that it has accepted from the other site. There is one record for each topic, and one
+//! for topics that are created later. `domain` interprets them.
 
 use std::sync::Arc;
 
@@ -40,21 +40,28 @@ mod fields {
     wire_struct! {
         /// Value of type 40.
         pub struct CommandsFields {
+            /// The number of the period of mirroring in one direction that this record belongs to.
             turn: i32 [0..],
             topic_id: TopicId [0..],
-            /// The time of this site's own command; -1 at the standby.
+            /// The time of the command that made this site's cluster active; -1 while it is the
+            /// standby.
             time_ms: i64 [0..],
-            /// 0: failover, 1: switch, 2: manual release, 3: needless failover. Version 0.4.0 reads
-            /// 3 as a failover.
+            /// What made the cluster active. 0: a failover, 1: a planned switch, 2: somebody made
+            /// the topic writable manually, 3: a failover of a topic that was already writable.
+            /// Version 0.4.0 reads 3 as an ordinary failover.
             cause: i8 [0..],
-            /// -1 if it is not known.
+            /// If the other site stopped mirroring the topic in this `turn` or a later one, it did
+            /// so after this command; -1 if unknown.
             later_turn: i32 [0..],
-            /// The time of the accepted command, or -1.
+            /// The time of the last command that this site has accepted from the other site, or -1.
             seen_ms: i64 [0..],
+            /// truemirror has applied its config overrides to the destination topic in this period.
             was_held: bool [0..],
+            /// Somebody has made the destination topic writable without truemirror.
             is_released: bool [0..],
         }
         tagged {
+            /// Orders the choices of the active cluster: a later choice has a higher number.
             0 => generation: i64 [0..],
         }
     }
@@ -150,7 +157,7 @@ mod tests {
     use crate::{shard_record, state_record};
 
     #[test]
-    fn commands_round_trip_and_older_versions_see_an_unknown_record_type() {
+    fn switch_and_failover_records_round_trip_and_older_versions_see_an_unknown_record_type() {
         let promoted = Commands {
             turn: 3,
             topic_id: TopicId([7; 16]),

@@ -25,7 +25,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 86: the configs that differ from the source's after a stop.
+    /// Value of type 86: the configs that differ from the source's after a failover or switch.
     pub struct MismatchesFields {
         configs: Vec<MismatchFields> [0..],
     }
@@ -34,9 +34,13 @@ wire_struct! {
 wire_struct! {
     pub struct MismatchFields {
         key: Arc<str> [0..],
+        /// The source's value, which the config should have.
         intended: Arc<str> [0..],
+        /// The value in effect right after the failover or switch.
         effective: Arc<str> [0..],
+        /// Why they differ, for example the broker's error message.
         cause: Arc<str> [0..],
+        /// Because of this value, the brokers delete records that the source would keep.
         deletes_more: bool [0..],
     }
 }

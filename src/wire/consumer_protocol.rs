@@ -95,7 +95,8 @@ wire_struct! {
     pub struct MemberMirror {
         /// The mirror name.
         name: Arc<str> [0..],
-        /// Its topics, for a leader that lacks the mirror; null if they are unknown or not needed.
+        /// Its topics, so that a group leader without this mirror in its own configuration can
+        /// assign them; null if they are unknown or not needed.
         topics: Option<Vec<MemberTopic>> [0..],
     }
 }
@@ -145,7 +146,7 @@ versions! {
     GroupData 0..=0, flexible from 0;
 }
 
-/// The version and the body, in the newest version.
+/// Encodes the version number and the body of a message, in the newest version.
 ///
 /// # Errors
 /// If a length does not fit the protocol.
@@ -176,7 +177,7 @@ pub fn decode<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     <M as Field>::decode(M::layout(version.min(max)), &mut r)
 }
 
-/// Partitions by topic, in order.
+/// Groups partitions by topic, sorted by topic name.
 pub fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> Vec<TopicPartitions> {
@@ -194,7 +195,7 @@ pub fn by_topic<'a>(
         .collect()
 }
 
-/// The partitions one by one.
+/// Flattens the result of `by_topic` into single partitions.
 pub fn one_by_one(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
     topics.iter().flat_map(|topic| {
         topic
@@ -229,7 +230,7 @@ mod tests {
             for at in 0..bytes.len() {
                 let mut hostile = bytes[..at].to_vec();
                 hostile.extend_from_slice(&[0x7f, 0xff, 0xff, 0xff, 0x0f]);
-                // Either is fine; only a panic or a huge allocation is not.
+                // Decoding may succeed or fail, but it must not panic or allocate a huge amount.
                 drop(decode::<M>(hostile.into()));
             }
         }

@@ -45,13 +45,17 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// One subject that differs.
+    /// One thing that differs between the clusters.
     pub struct DifferenceFields {
         kind: i8 [0..],
         topic: Option<Arc<str>> [0..],
+        /// The group, config, ACL or sync job that the difference is about.
         name: Option<Arc<str>> [0..],
+        /// The difference has lasted longer than the sync jobs need to resolve it.
         is_lasting: bool [0..],
+        /// When `detail` was observed, in milliseconds since 1970.
         noted_ms: i64 [0..],
+        /// The values on both clusters, in words.
         detail: Arc<str> [0..],
     }
 }

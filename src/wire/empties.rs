@@ -15,8 +15,8 @@ use super::records::Record;
 /// (measured).
 const MAX_RECORDS: i64 = 100_000;
 
-/// The number of encoded batches that are kept. The last batch of each prefix has a length of its
-/// own, so the cache would otherwise grow with each partition.
+/// The number of encoded batches that are cached. The last batch of each prefix has its own number
+/// of records, so without a limit the cache would grow with each partition.
 const CACHED_BATCHES: usize = 4;
 
 /// Batches of empty records, encoded once per number of records.
@@ -27,8 +27,8 @@ pub struct Empties {
 }
 
 impl Empties {
-    /// A batch that starts at `base_offset` and ends at `end_offset` at the latest. It has at most
-    /// `batch_bytes`, unless a single record needs more. Its records have `timestamp`.
+    /// Returns a batch that starts at `base_offset` and ends at `end_offset` at the latest. It has
+    /// at most `batch_bytes`, unless a single record needs more. Its records have `timestamp`.
     ///
     /// # Errors
     /// If a codec fails.

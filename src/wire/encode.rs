@@ -283,7 +283,8 @@ pub(super) fn compress_quickly(plain: &[u8], codec: Codec) -> std::io::Result<Ve
             compressor.set_parameter(CParameter::HashLog(12))?;
             compressor.compress(plain)
         }
-        // This takes half the time, and the result is about as large as the small batches were.
+        // Acceleration 8 halves the compression time, and the merged batch is about as large as the
+        // small batches were together.
         Codec::Lz4 => compress_lz4(plain, 8),
         Codec::None | Codec::Snappy => compress(plain, codec),
     }

@@ -13,7 +13,8 @@ wire_struct! {
     pub struct LeaderEpochsFields {
         /// The epochs of the source, by partition.
         source: Vec<LeaderEpoch> [0..],
-        /// 0: off, 1: wanted, 2: due, 3: done.
+        /// The progress of the raise. 0: not requested, 1: requested, but the last records may not
+        /// be mirrored yet, 2: the leader elections can run now, 3: done.
         raise: i8 [0..],
         /// The partitions whose leader and replicas must be restored.
         origins: Vec<OriginFields> [0..],

@@ -1,7 +1,8 @@
-//! Builds batches that keep offsets identical when a compacted source log has holes. Each missing
-//! offset is taken by a *filler*: a record without a key, which the destination's log cleaner later
-//! removes. Fillers and real records can share a batch. Such a batch may be written only once the
-//! state topic records that the log may contain fillers.
+//! Builds batches that keep offsets identical when a compacted source log has holes (offsets
+//! without a record). Each missing offset is taken by a *filler*: a record without a key, which the
+//! destination's log cleaner later removes. Fillers and real records can share a batch. Such a
+//! batch may be written only after truemirror has stored, in its state topic, that the log may
+//! contain fillers.
 
 use std::io::Write;
 use std::ops::Range;
@@ -28,13 +29,15 @@ const MAX_RECORD_BYTES: usize = 512 * 1024;
 /// The memory that [`fill`] needs for fillers and records, before and after compression.
 pub const WORK_BYTES: usize = 12 * MAX_OFFSETS + 2 * MAX_RECORD_BYTES;
 
-/// The timestamp of fillers and empty records. A broker looks up a timestamp only in the first
-/// segment that has a later one, even below the log start offset. And it rolls a segment only for a
-/// batch that is later than the segment's first batch.
+/// The timestamp of fillers, and of the placeholder records in `empties`. It is lower than that of
+/// real records for two reasons. A broker looks up a timestamp only in the first segment that has a
+/// later one, even below the log start offset, so newer placeholders could hide real records from a
+/// lookup. And a broker rolls a segment by time only for a batch that is later than the segment's
+/// first batch.
 pub const FILLER_TIME: i64 = 0;
 
-/// The cleaner keeps the codec for the records that stay, and gzip is the only codec that every
-/// client has.
+/// Compressed batches with fillers always use gzip. The log cleaner keeps the codec for the real
+/// records that stay, and gzip is the only codec that every client can read.
 const GZIP_LEVEL: Compression = Compression::new(2);
 
 /// The bytes of a filler before its offset delta: no attributes, and a timestamp delta of 0.
@@ -48,8 +51,9 @@ pub fn is_filler(record: &Record) -> bool {
     record.key.is_none() && record.value.is_none() && record.headers.is_empty()
 }
 
-/// True if another mirror has written this batch with a filler or an empty record from `offset` on.
-/// The header rules out nearly all batches.
+/// True if this source batch was itself written by truemirror, and has a filler or an empty
+/// placeholder record at or after `offset`. The header rules out nearly all batches, so records are
+/// rarely decoded.
 pub fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
     let is_filler_or_empty = |record: Record| {
         record.offset >= offset
@@ -63,12 +67,12 @@ pub fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
             .is_ok_and(|records| records.map_while(Result::ok).any(is_filler_or_empty))
 }
 
-/// The next offsets of the source's log.
+/// A range of offsets of the source's log: a hole, or a batch of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     /// `epoch` is the source's leader epoch at the end of the hole.
     Hole { end_offset: i64, epoch: LeaderEpoch },
-    /// A batch without holes, whose records have their own times.
+    /// A batch without holes, whose records have their own timestamps (not LogAppendTime).
     Batch(RawBatch),
 }
 
@@ -88,12 +92,13 @@ pub struct Filled {
     pub batches: u32,
 }
 
-/// Encodes the first of `parts` as one batch. `None` if the first part is a batch that is better
-/// sent as it is, or if not even one filler fits.
+/// Encodes as many of the leading `parts` as fit into one batch. Returns `None` if the first part
+/// is a batch that is better sent as it is, or if not even one filler fits.
 ///
 /// kafka-go hangs forever at the end of a segment whose last batch is compressed and has lost its
-/// last offsets, or is empty. So a compressed batch never has fillers after its records. A hole at
-/// the end of `parts` is sent uncompressed together with the records before it, or not at all.
+/// last offsets to compaction, or is empty. So a compressed batch never has fillers after its
+/// records. A hole at the end of `parts` is sent uncompressed together with the records before it,
+/// or not at all.
 pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
     // A compressed filler takes less than three bytes.
@@ -222,12 +227,13 @@ impl Content {
         }
     }
 
-    /// Takes a part into the header. `None` if the header cannot count so many records.
+    /// Extends the header over one more part. `None` if the header cannot count so many records.
     fn extend_to(&mut self, end_offset: i64, timestamp: i64, epoch: LeaderEpoch) -> Option<()> {
         let header = &mut self.header;
         header.record_count = i32::try_from(end_offset.checked_sub(header.base_offset)?).ok()?;
         header.max_timestamp = header.max_timestamp.max(timestamp);
-        // A fetch continues with the epoch of the last part.
+        // The batch gets the leader epoch of its last part, which the next Fetch from the source
+        // sends as `last_fetched_epoch`.
         header.partition_leader_epoch = epoch;
         Some(())
     }
@@ -265,8 +271,8 @@ fn put_fillers(out: &mut Vec<u8>, offset_deltas: Range<i64>) {
     }
 }
 
-/// `None` if the records need more than `room_bytes`, or cannot be read. The batch is then sent on
-/// its own, for the destination broker to validate.
+/// Appends the records of `batch` to `out`. Returns `None` if they need more than `room_bytes`, or
+/// cannot be read. The batch is then sent on its own, for the destination broker to validate.
 fn put_batch(
     out: &mut Vec<u8>,
     batch: &RawBatch,
@@ -333,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn records_keep_their_offsets_between_fillers() {
+    fn real_records_keep_their_offsets_in_a_batch_with_placeholder_records() {
         let one = batch(200..203, Codec::Gzip);
         let other = batch(9_000..9_001, Codec::None);
         let parts = [
@@ -355,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_uncompressed_batch_has_fillers_after_its_records() {
+    fn only_an_uncompressed_batch_has_placeholder_records_after_its_real_records() {
         let [first, second] = [200..201, 300..301].map(|offsets| batch(offsets, Codec::Lz4));
         let parts = [
             hole(200),
@@ -384,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filler_batch_respects_the_offset_and_size_limits() {
+    fn a_batch_of_placeholder_records_respects_the_offset_and_size_limits() {
         let one = batch(200..210, Codec::Lz4);
         let parts = [hole(200), Part::Batch(one.clone()), hole(i64::MAX)];
         let long = fill(&[hole(i64::MAX)], OPTIONS).unwrap();
@@ -401,13 +407,13 @@ mod tests {
     }
 
     #[test]
-    fn a_single_batch_without_a_hole_is_not_encoded_again() {
+    fn a_single_batch_without_missing_offsets_is_not_encoded_again() {
         let one = batch(100..110, Codec::None);
         assert!(fill(&[Part::Batch(one.clone())], OPTIONS).is_none());
     }
 
     #[test]
-    fn a_trailing_hole_too_large_for_the_batch_before_it_is_not_filled() {
+    fn missing_offsets_after_a_batch_are_filled_together_with_it_only_if_all_of_them_fit() {
         for (end_offset, is_filled) in [(100_000, true), (150_000, false), (i64::MAX, false)] {
             let parts = [Part::Batch(batch(100..110, Codec::None)), hole(end_offset)];
             assert_eq!(fill(&parts, OPTIONS).is_some(), is_filled, "{end_offset}");

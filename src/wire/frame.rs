@@ -139,7 +139,7 @@ impl RequestFrame {
     }
 }
 
-/// The header of a request, as a listener or a fake broker reads it.
+/// The header of a request, as truemirror's own server or a fake broker in tests reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     /// The number of the API.
@@ -179,7 +179,8 @@ fn response_header_is_flexible<R: Request>(version: i16) -> bool {
     R::API_KEY != API_VERSIONS && R::flexible(version)
 }
 
-/// The frame of the response to a request `R` of `version`, for a listener or a fake broker.
+/// Encodes the response to a request `R` of `version`, for truemirror's own server or a fake broker
+/// in tests.
 pub fn encode_response<R: Request>(
     response: &R::Response,
     version: i16,

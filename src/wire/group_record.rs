@@ -31,22 +31,28 @@ mod fields {
     }
 
     wire_struct! {
-        /// Value of type 9.
+        /// Value of type 9: the committed offsets of one group in one topic that truemirror may
+        /// replace with lower ones.
         pub struct CommitsFields {
+            /// The offsets that truemirror has committed, is about to commit, or has found there
+            /// before mirroring began.
             offsets: Vec<OffsetFields> [0..],
+            /// For each partition, the offset to which the group must be rewound, because the
+            /// records that it read from there on are gone.
             limits: Vec<OffsetFields> [0..],
         }
     }
 
     wire_struct! {
-        /// Value of type 10.
+        /// Value of type 10: the log end offsets of a topic that had consumer offsets before
+        /// mirroring began.
         pub struct InheritedFields {
             ends: Vec<OffsetFields> [0..],
         }
     }
 
     wire_struct! {
-        /// Value of type 20.
+        /// Value of type 20: the names of the group configs that truemirror has synced.
         pub struct ConfigsFields {
             keys: Vec<Arc<str>> [0..],
         }

@@ -9,7 +9,7 @@ use truemirror_domain::types::{LeaderEpoch, TopicId};
 use super::schema::wire_struct;
 
 wire_struct! {
-    /// Value of type 7.
+    /// The value of a state topic record of type 7: the last turn of one partition.
     pub struct HistoryFields {
         /// The topic that was read.
         source_topic_id: TopicId [0..],
@@ -23,13 +23,13 @@ wire_struct! {
         copied_end: i64 [0..],
         /// The source's leader epoch at `copied_end`.
         source_epoch: LeaderEpoch [0..] = LeaderEpoch::NONE,
-        /// The end of the destination's log at the stop; -1: not stopped.
+        /// The end of the destination's log when mirroring stopped; -1 if it has not stopped.
         log_end: i64 [0..] = -1,
     }
 }
 
 wire_struct! {
-    /// An element in the value of type 6.
+    /// The history of one partition, inside the state topic record of a stopped topic (type 6).
     pub struct PartitionHistoryFields {
         /// The partition's index.
         partition: i32 [0..],

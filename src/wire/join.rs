@@ -54,7 +54,8 @@ pub fn join<'a>(
 
         header.record_count = header.record_count.checked_add(batch.header.record_count)?;
         header.max_timestamp = header.max_timestamp.max(batch.header.max_timestamp);
-        // A fetch continues with the epoch of the last copied batch.
+        // The merged batch gets the leader epoch of its last batch, which the next Fetch from the
+        // source sends as `last_fetched_epoch`.
         header.partition_leader_epoch = batch.header.partition_leader_epoch;
         count += 1;
     }
@@ -89,7 +90,8 @@ fn estimated_bytes(run: &[&RawBatch], codec: Codec, limit_bytes: usize) -> usize
     stored_bytes.saturating_mul(8).min(beyond_limit)
 }
 
-/// The first batches without a gap that have the same codec, and at most `limit_bytes` together.
+/// Returns the leading batches that have consecutive offsets, the same codec, and at most
+/// `limit_bytes` together.
 fn joinable_run<'a>(
     batches: impl Iterator<Item = &'a RawBatch>,
     limit_bytes: usize,
@@ -239,8 +241,8 @@ mod tests {
         assert_eq!(joined(&some, sum(2)), Some(2));
         assert_eq!(joined(&some, sum(200)), Some(200));
 
-        // Every record of the second batch gets a longer offset and a longer time: more than the
-        // saved header.
+        // In the merged batch, each record of the second batch needs longer offset and timestamp
+        // deltas. That adds more bytes than dropping one header saves.
         let mut late = some_records(207, 100);
         for record in &mut late {
             record.timestamp += 1 << 40;
@@ -265,7 +267,7 @@ mod tests {
             let bytes = [&write_header(&header, &payload)[..], &payload].concat();
             only(bytes.into())
         };
-        // The length, the offset of the first record, and the end.
+        // Corrupt the length of the first record, its offset delta, and the end of the payload.
         let changes: [fn(&mut Vec<u8>); 4] = [
             |payload| payload[0] += 2,
             |payload| payload[3] = 2,
@@ -343,7 +345,8 @@ mod tests {
             let Some(count) = joined(&some, limit_bytes) else {
                 return Ok(());
             };
-            // The other decoder reads no compressed records.
+            // The kafka-protocol crate, which checks the result below, cannot read compressed
+            // records here.
             if codec != Codec::None {
                 return Ok(());
             }

@@ -19,14 +19,14 @@ wire_struct! {
     }
 }
 
-/// Appends the page to the result of [`paths::encode`](crate::paths::encode).
+/// Appends the status page's address to the result of [`paths::encode`](crate::paths::encode).
 pub fn append(user_data: Bytes, page: &MemberPage) -> Result<Bytes, EncodeError> {
     let mut w = Writer::new();
     page.encode(LAYOUT, &mut w);
     Ok([user_data, w.into_bytes()?].concat().into())
 }
 
-/// `None` if the member names no page.
+/// Reads the status page's address from a member's user data; `None` if it has none.
 pub fn decode(user_data: Bytes) -> Option<MemberPage> {
     let mut r = Reader::new(user_data);
     take_members::<MemberData>(&mut r).ok()?;

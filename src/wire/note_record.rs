@@ -1,26 +1,27 @@
-//! Encodes and decodes *notes*: small records in the state topic that each store one fact about a
-//! mirror and topic, such as an approved repair. Notes use record types that older versions ignore.
-//! `domain` defines what each kind means.
+//! Encodes and decodes *notes*: small records in truemirror's state topic that each store one fact
+//! about a mirror and topic, such as an operator's approval to remove diverged records. Notes use
+//! record types that older versions ignore. The `Note` enum in `domain` defines what each kind
+//! means.
 //!
-//! Each kind of note has its own record type, but reuses the key format of record type 10: a mirror
-//! and a topic. The notes in this table also reuse the value format of type 10, a map from
-//! partition to number, with negative partitions as slots for extra numbers. The other notes have
-//! value formats of their own, such as the one in `stop_record`.
+//! Each kind of note has its own record type, but reuses the key format of record type 10 (see
+//! `group_record`): a mirror and a topic. The notes in this table also reuse the value format of
+//! type 10, a map from partition to number, with negative partitions as slots for extra numbers. A
+//! short topic id is the last eight bytes of the id. The other notes have value formats of their
+//! own, such as the one in `stop_record`.
 //!
 //! | note | numbers |
 //! |---|---|
-//! | a flag | none |
-//! | ends, failover offsets | an offset for each partition |
-//! | a late start, a compaction | offsets, and two short topic ids at the partitions -1 and -2 |
-//! | old ends | offsets, and a short topic id at partition -1 |
-//! | a beginning | its start at partition 0, as a timestamp of ListOffsets |
-//! | a finished topic | 1 at partition 0 if the destination stays active |
-//! | a quota | the bits of the float at partition 0 |
-//! | log starts | offsets, and a short topic id at partition -1 |
-//! | a permit | the same, and 1 at partition -2 if a failover has given it |
-//! | a raised limit | the same, and the original and the raised limit at the partitions -2 and -3 |
-//! | expired offsets | the first offset at each partition p, and the end at partition -1 - p |
-//! | excess bytes, replicas, a failover time, the id of a state topic | the number at partition 0 |
+//! | a flag, such as `Ended` | none |
+//! | `FirstEnds`, `Repaired`, `FailoverOffsets` | an offset for each partition |
+//! | `LateStart`, `Compacted` | offsets, and two short topic ids at the partitions -1 and -2 |
+//! | `OldEnds`, `ActiveFrom` | offsets, and a short topic id at partition -1 |
+//! | `RepairAllowed` | the same, and 1 at partition -2 if a failover has given the approval |
+//! | `LimitRaised` | as `OldEnds`, and the original and the raised limit at partitions -2 and -3 |
+//! | `Began` | where mirroring starts, at partition 0, as a timestamp of ListOffsets |
+//! | `Finished` | 1 at partition 0 if the destination stays active |
+//! | `Quota` | the bits of the float at partition 0 |
+//! | `Expired` | the first offset at each partition p, and the end at partition -1 - p |
+//! | `ExcessBytes`, `Replicas`, `FailoverTime`, `OtherStateTopic` | the number at partition 0 |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -263,7 +264,7 @@ fn decode_value(
     })
 }
 
-/// The same key with another record type.
+/// Returns the same key with another record type.
 fn with_type(key: &Bytes, type_id: i16) -> Bytes {
     let mut retyped = BytesMut::new();
     retyped.put_i16(type_id);
@@ -271,7 +272,7 @@ fn with_type(key: &Bytes, type_id: i16) -> Bytes {
     retyped.freeze()
 }
 
-/// `None` for a note with a value of its own.
+/// Converts a note to its map of numbers. `None` for a note that has a value format of its own.
 fn pack(note: &Note) -> Option<Numbers> {
     Some(match note {
         Note::Stop(_)
@@ -465,7 +466,8 @@ mod tests {
     use super::*;
     use crate::shard_record;
 
-    /// Each kind with its record type and its stored numbers.
+    /// Examples of the notes that are stored as numbers, each with its record type and those
+    /// numbers.
     fn examples() -> Vec<(Note, u8, Numbers)> {
         let ends = Numbers::from([(2, 7)]);
         let [source, destination] =
@@ -548,7 +550,8 @@ mod tests {
         ]
     }
 
-    /// A stop in progress, one without partitions, and one with known and unknown numbers.
+    /// Notes about stopping a topic: a stop in progress, a result without partitions, and a result
+    /// with known and unknown numbers.
     fn stops() -> [StopNote; 3] {
         let counted = StoppedPartition {
             source_end_offset: Some(9),
@@ -589,21 +592,21 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_numbers_of_each_note_are_stable() {
+    fn the_numbers_stored_for_each_kind_of_state_record_are_stable() {
         for (note, _, numbers) in examples() {
             assert_eq!(pack(&note), Some(numbers), "{note:?}");
         }
     }
 
     #[test]
-    fn a_repair_flag_of_an_older_version_loads_as_a_permit_for_no_records() {
+    fn a_repair_approval_stored_by_an_older_version_approves_removing_no_records() {
         let loaded = unpack(NoteKind::RepairAllowed, Numbers::new());
 
         assert_eq!(loaded, Some(Note::RepairAllowed(RepairPermit::default())));
     }
 
     #[test]
-    fn notes_round_trip_and_older_versions_see_an_unknown_record_type() {
+    fn newer_state_records_round_trip_and_older_versions_see_an_unknown_record_type() {
         let numbered = examples()
             .into_iter()
             .map(|(note, type_id, _)| (note, type_id));

@@ -1,8 +1,8 @@
 //! Encodes and decodes the connectivity reports that truemirror processes exchange in their Kafka
 //! group. Each process reports the brokers and peers that it cannot reach (its broken *paths*), and
-//! the duties that it has withdrawn from, so that the work can go to a better-connected process.
-//! The reports follow the user data of a subscription or assignment, where older versions ignore
-//! them.
+//! the *duties* that it has withdrawn from: running a mirror, or managing partitions of the state
+//! topic. That work can then go to a better-connected process. The reports follow the user data of
+//! a subscription or assignment, where older versions ignore them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ wire_struct! {
     }
 }
 
-/// By member id.
+/// The report of each process, by member id.
 pub type Reports = BTreeMap<Arc<str>, Paths>;
 
 // The kinds of a `PathEntry`.
@@ -49,7 +49,7 @@ const WITHDRAWN_FROM_MIRROR: i8 = 5;
 
 const NO_BROKER: BrokerId = BrokerId(-1);
 
-/// Encodes `data` in the released format, followed by the reports.
+/// Encodes `data` in the format that older versions read, followed by the reports.
 pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeError> {
     let members = reports.iter().map(|(member, paths)| MemberPaths {
         member: Arc::clone(member),
@@ -62,7 +62,7 @@ pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeEr
     Ok(parts.concat().into())
 }
 
-/// The reports that follow an `M`; empty if an older version wrote it.
+/// Reads the reports that follow an `M`; empty if an older version wrote it.
 pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
     let members = take_members::<M>(&mut Reader::new(bytes.unwrap_or_default()));
 
@@ -102,7 +102,7 @@ fn entries_of(paths: &Paths) -> Vec<PathEntry> {
     broken.chain(withdrawn).collect()
 }
 
-/// Skips a kind of a later version.
+/// Adds an entry to `paths`. Skips it if only a later version knows its kind.
 fn add_entry(paths: &mut Paths, entry: PathEntry) {
     let Paths { broken, withdrawn } = paths;
     match entry.kind {

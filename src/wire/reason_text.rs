@@ -1,9 +1,10 @@
 //! Converts a `Reason`, the structured explanation of why a partition has failed or is waiting, to
 //! the text that is stored and sent between processes, and back.
 //!
-//! The released records, requests and types have only a string for it. So the text begins with the
-//! code, as in `[gap] the source removed ...`, and processes of older versions pass it on
-//! unchanged. The code of a repair is followed by the code of its cause:
+//! The state records, requests and types of released versions have only a string for it. So the
+//! text begins with the reason's code, as in `[gap] the source removed ...`, and processes of older
+//! versions pass it on unchanged. During a *repair*, in which truemirror truncates or recreates a
+//! diverged destination topic, the code of the repair is followed by the code of its cause:
 //! `[truncating] [destination-ahead] ...`. Version 0.2.0 and earlier wrote no code, so it is
 //! inferred from their wording.
 
@@ -11,13 +12,15 @@ use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason, ReasonCodec
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::PartitionValue;
 
-/// [`encode`] and [`decode`], for decisions of `domain` that read or write a stored reason.
+/// [`encode`] and [`decode`] as a value, to pass to the code in `domain` that reads or writes a
+/// stored reason.
 pub const CODEC: ReasonCodec = ReasonCodec { encode, decode };
 
-/// The stored phrase that introduces a blocker which truemirror retries.
+/// The stored phrase that introduces what is blocking a repair, while truemirror keeps retrying it.
 const WAITS: &str = "; truemirror waits at an obstacle: ";
 
-/// The beginnings of the remedies for a difference. Only earlier versions wrote the last one.
+/// How each remedy (the advice at the end of a message) for a diverged topic begins. Only earlier
+/// versions wrote the last one.
 const REMEDIES: [&str; 4] = [
     "; do not delete the destination topic by hand",
     "; the destination topic is to be deleted",
@@ -143,7 +146,8 @@ pub const REWORDINGS: [(&str, &str); 8] = [
     ),
 ];
 
-/// A stored reason, or its message, as operators see it. The result must never be stored.
+/// Returns a stored reason, or its message, in the words that operators see. The result must never
+/// be stored.
 pub fn reword(text: &str) -> String {
     REWORDINGS
         .iter()
@@ -163,8 +167,8 @@ pub fn encode(reason: &Reason) -> String {
 }
 
 /// Parses a stored reason. The text has no separator between the facts and the remedy, so only the
-/// parts that a repair replaces are split off: the remedy for a difference, and the blocker that
-/// the repair is waiting on. Everything else counts as facts.
+/// parts that change during a repair are split off: the remedy for a diverged topic, and what is
+/// blocking the repair. Everything else counts as facts.
 pub fn decode(text: &str) -> Reason {
     let (names, message) = split_code_names(text);
     let (label, cause) = match names.as_slice() {
@@ -188,16 +192,17 @@ pub fn decode(text: &str) -> Reason {
     }
 }
 
-/// The name of the code that [`decode`] finds once this reason is stored. So the log shows the same
-/// code as `describe`.
+/// Returns the name of the code that [`decode`] will find once this reason is stored. The log uses
+/// it, so that it shows the same code as `truemirror describe`.
 pub fn code_name(reason: &Reason) -> Option<&str> {
     reason
         .code_name()
         .or_else(|| infer_code(&reason.message()).map(Code::name))
 }
 
-/// `Rules::may_need_new_copy` for a stored reason. Without a code, it is true for each reason that
-/// asks for a recover.
+/// True if the operator may resolve the failure with this stored reason by deleting the destination
+/// topic (`Rules::may_need_new_copy`). For a text without a code, it is true if the text asks to
+/// run `truemirror recover`.
 pub fn may_need_new_copy(text: &str) -> bool {
     match decode(text).label {
         Some(Label::Known(code)) => code.rules().may_need_new_copy,
@@ -242,7 +247,8 @@ fn infer_code(message: &str) -> Option<Code> {
     row.map(|(code, _)| *code)
 }
 
-/// The facts and the remedy. The facts can quote a record, so the last remedy counts.
+/// Splits a message into the facts and the remedy. The facts can quote a Kafka record that contains
+/// the same words, so the last match counts.
 fn split_remedy(message: &str) -> (&str, Option<&str>) {
     let starts = REMEDIES.iter().filter_map(|words| message.rfind(words));
     match starts
@@ -263,7 +269,8 @@ mod tests {
 
     use super::*;
 
-    /// The reason that replaces a stored one.
+    /// Returns the reason that replaces the stored `text`, given the current policy and the state
+    /// of the repair.
     fn present(text: &str, offset: i64, policy: OnDivergence, repair: Repair<'_>) -> Reason {
         let present = PresentRepair {
             mirror: "m",
@@ -279,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn updating_a_reason_replaces_its_remedy_and_its_blocker() {
+    fn updating_a_failure_reason_replaces_its_advice_and_what_blocks_the_repair() {
         let reason =
             |text: &str, offset, policy, repair| present(text, offset, policy, repair).message();
         let plain = format!("differs; {}", Recreate.remedy());
@@ -313,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn the_repair_code_is_added_and_removed_before_the_code_of_its_cause() {
+    fn a_failure_reason_starts_with_a_repair_code_only_while_a_repair_is_planned() {
         let mut text = "[destination-ahead] x".to_owned();
         for (policy, repair, start) in [
             (
@@ -333,9 +340,9 @@ mod tests {
         }
     }
 
-    /// Otherwise the coordinator would write the reason again and again.
+    /// Otherwise the stored reason would always look out of date, and be written again and again.
     #[test]
-    fn an_updated_reason_is_unchanged_after_a_round_trip_and_another_update() {
+    fn a_failure_reason_stays_the_same_when_it_is_stored_and_updated_a_second_time() {
         for first in [
             "[destination-ahead] x",
             "[of-a-later-version] x",
@@ -356,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_prefix_wins_over_phrases_in_the_message() {
+    fn the_code_prefix_of_a_failure_reason_wins_over_phrases_in_its_message() {
         let facts = "value [gap] the source removed offsets, run truemirror recover";
         for code in Code::ALL {
             let reason = Reason::new(*code, facts);
@@ -370,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_of_another_version_keeps_its_meaning_and_its_text() {
+    fn a_failure_reason_stored_by_another_version_keeps_its_code_and_its_text() {
         for (text, name, needs_new_copy) in [
             (
                 "the source removed offsets 5 to 9, then run truemirror recover",

@@ -12,7 +12,7 @@ use super::records::{Record, Records, RecordsError};
 /// A part of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// Records at offsets without a gap, as a plain batch with the source's offsets, leader epoch
+    /// Records with consecutive offsets, as a plain batch with the source's offsets, leader epoch
     /// and codec.
     Batch(RawBatch),
     /// There is no record up to this offset.
@@ -88,7 +88,8 @@ pub fn recode(
     Ok(pieces)
 }
 
-/// Writes records without a gap. If they are too large together, writes them in halves.
+/// Encodes records with consecutive offsets as a batch. If they are too large together, splits them
+/// in halves.
 fn write(
     batch: &RawBatch,
     run: &[Record],

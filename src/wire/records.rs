@@ -758,10 +758,10 @@ pub(crate) mod tests {
         );
     }
 
-    /// Another implementation reads what we write and we read what it writes, within what it gets
-    /// right.
+    /// The kafka-protocol crate reads what we write, and we read what it writes. The test uses only
+    /// records that the crate handles correctly.
     #[test]
-    fn agrees_with_kafka_protocol_on_plain_records() {
+    fn uncompressed_records_round_trip_through_the_kafka_protocol_crate() {
         use kafka_protocol::records::{
             Compression, RecordBatchDecoder, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
         };

@@ -17,13 +17,23 @@ const KEPT: i8 = 2;
 wire_struct! {
     /// Value of type 88.
     pub struct EarlyRescueFields {
+        /// The topic whose records are saved.
         topic: Arc<str> [0..],
         topic_id: TopicId [0..],
+        /// The partition count of the rescue topic.
         partitions: i32 [0..],
+        /// For each partition, the offsets whose records have been saved.
         saved: Vec<SavedFields> [0..],
+        /// An upper bound of the size of the rescue topic, without its replicas.
         bytes: i64 [0..],
+        /// Why further records are not being saved, or null.
         blocker: Option<Arc<str>> [0..],
+        /// Whether the saved records are still in their own topic: `UNDECIDED` (they are, and may
+        /// yet be removed), `REMOVED`, or `KEPT` (they stay, because this cluster has become
+        /// active).
         fate: i8 [0..],
+        /// For `KEPT`: the log start offsets when the cluster became active. The records from there
+        /// on stayed in the topic.
         kept: Vec<KeptFields> [0..],
     }
 }

@@ -117,7 +117,9 @@ pub trait Request: Message {
         false
     }
 
-    /// Raises each log start in the response to the first offset of the partition's copy.
+    /// Raises each log start offset in a response from the source to `first_offset`, where
+    /// mirroring of that partition starts. Older records that the mirror skips then appear not to
+    /// exist.
     #[doc(hidden)]
     fn raise_log_starts(
         _response: &mut Self::Response,
@@ -127,8 +129,8 @@ pub trait Request: Message {
 }
 
 /// How a request and its response are translated on a connection to a source. A mirror can add a
-/// prefix to its destination topics. Its code uses the prefixed name (that of the copy) throughout,
-/// while the source knows only the original name.
+/// prefix to the names of its destination topics. truemirror's code uses the prefixed name
+/// throughout, while the source knows only the original name.
 ///
 /// `wire_api!` implements [`Request`] by calling this trait. So a request that is not covered in
 /// `topic_names` does not compile.

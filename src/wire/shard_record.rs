@@ -1,7 +1,7 @@
 //! Encodes and decodes any record of the state topic, in which truemirror stores its mirroring
 //! state (a *shard* is one partition of that topic). It dispatches by record type to `state_record`
-//! for the original types, `commands_record` for a pair's commands, and `note_record` for the small
-//! facts that older versions ignore.
+//! for the original types, `commands_record` for the last switch and failover commands of two
+//! sites, and `note_record` for *notes*, small facts that older versions ignore.
 
 use bytes::Bytes;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
@@ -20,7 +20,8 @@ pub fn encode(record: &ShardRecord) -> Result<(Bytes, Option<Bytes>), EncodeErro
 }
 
 pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<ShardRecord, StateRecordError> {
-    // `state_record` knows the released types. Commands and notes have types that it does not know.
+    // `state_record` knows only the original record types. If it reports an unknown type, the
+    // record may hold commands or a note.
     let (type_id, key) = match (state_record::decode(key, value), key) {
         (Err(StateRecordError::UnknownType(type_id)), Some(key)) => (type_id, key),
         (state, _) => return state.map(ShardRecord::State),

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use crate::schema::wire_struct;
 
 wire_struct! {
-    /// Value of type 97.
+    /// Value of type 97: the principals that are denied Read on the standby.
     pub struct ReadFenceFields {
         principals: Vec<Arc<str>> [0..],
     }
 }
 
 wire_struct! {
-    /// Value of type 98.
+    /// Value of type 98: why the leader epochs could not be raised.
     pub struct EpochsNotRaisedFields {
         reason: Arc<str> [0..],
     }

@@ -28,12 +28,21 @@ const ENDINGS: [(i8, Ending); 6] = [
 wire_struct! {
     /// Value of type 70.
     pub struct StopFields {
+        /// The source has responded during the stop.
         source_has_answered: bool [0..],
+        /// An operator has told the stop not to wait for the source any longer.
         is_abandoned: bool [0..],
+        /// The mirror had not begun to copy the topic.
         is_uncopied: bool [0..],
+        /// When all partitions had stopped, the source responded with the list of its topics.
         source_has_listed: bool [0..],
+        /// A source broker was up then, but an authentication failure, a quota or a network problem
+        /// kept it from listing its topics.
         source_is_hindered: bool [0..],
+        /// `partitions` has only the worst partitions, and some that were left out may be missing
+        /// records too.
         omits_incomplete_partitions: bool [0..],
+        /// The mirror's `metadata_refresh_interval` at the time of the stop.
         refresh_interval_ms: i64 [0..],
         /// Null until the stop has a result.
         partitions: Option<Vec<StoppedPartitionFields>> [0..],
@@ -44,14 +53,22 @@ wire_struct! {
     /// The result for one partition. An unknown number is -1.
     pub struct StoppedPartitionFields {
         partition_index: i32 [0..],
+        /// Why mirroring ended, as a number from `ENDINGS`.
         ending: i8 [0..],
+        /// The next offset after the last mirrored record.
         end_offset: i64 [0..],
+        /// The source's high watermark when it was last read.
         source_end_offset: i64 [0..],
+        /// The source's last stable offset before the stop.
         decided_end: i64 [0..],
+        /// The lower bound of the number of records that were left on the source.
         least_records: i64 [0..],
+        /// The upper bound of that number.
         most_records: i64 [0..],
+        /// The upper bound of those records that are below `decided_end`.
         decided_records: i64 [0..],
         open_transactions: i32 [0..],
+        /// How long before the stop the copy last had every offset of the source.
         age_ms: i64 [0..],
     }
     tagged {
@@ -84,7 +101,7 @@ impl UnconfirmedFields {
     }
 }
 
-/// Rounds up, so that an age stays an upper bound.
+/// Converts an age to milliseconds. Rounds up, so that the age stays an upper bound.
 pub(crate) fn age_to_millis(age: Option<Duration>) -> i64 {
     age.map_or(UNKNOWN, |age| {
         i64::try_from(age.as_micros().div_ceil(1_000)).unwrap_or(i64::MAX)
@@ -170,8 +187,8 @@ impl StoppedPartitionFields {
         }
     }
 
-    /// An ending that only a later version knows counts as given up, so that its records still
-    /// count as missing.
+    /// A reason for the end of mirroring that only a later version knows is read as `GivenUp`, so
+    /// that the records left on the source still count as missing.
     pub(crate) fn to_partition(&self) -> StoppedPartition {
         let numbered = ENDINGS.iter().find(|(number, _)| *number == self.ending);
         StoppedPartition {

@@ -16,9 +16,9 @@ wire_struct! {
         names: Vec<Arc<str>> [0..],
         /// Regular expressions for the whole names of further topics.
         patterns: Vec<Arc<str>> [0..],
-        /// An ACL denies writes at the source.
+        /// Whether to deny writes at the source with an ACL.
         fence: bool [0..],
-        /// The stop raises the leader epochs.
+        /// Whether to raise the destination's leader epochs above those of the source.
         raise_epochs: bool [0..],
         /// The time until the switch is aborted, in milliseconds.
         timeout_ms: i64 [0..],
@@ -34,15 +34,15 @@ wire_struct! {
         options: SwitchOptionsFields [0..],
         /// The topics.
         topics: Vec<Arc<str>> [0..],
-        /// The number of the step.
+        /// The current step, as its index in `SwitchStep::ALL`.
         step: i8 [0..],
-        /// The milliseconds of each step, by its number.
+        /// The milliseconds that each step has taken, by the same index.
         took_ms: Vec<i64> [0..],
         /// Why the step is waiting, or why the switch was aborted.
         reason: Option<Arc<str>> [0..],
-        /// Facts that the operator must read at the end.
+        /// Warnings to show to the operator when the switch ends.
         warnings: Vec<Arc<str>> [0..],
-        /// The source has partitions without a copy.
+        /// The source has partitions that are not mirrored yet.
         lacks_partitions: bool [0..],
     }
 }
@@ -50,13 +50,14 @@ wire_struct! {
 wire_struct! {
     /// The response to the request for a switch.
     pub struct SwitchResult {
-        /// The switch to follow; 0: none; -1: the process does not know switches.
+        /// The id of the switch, with which the caller can follow its progress; 0: none; -1: the
+        /// process is too old to support switches.
         id: i32 [0..] = -1,
         /// The switch was running before this request.
         was_running: bool [0..],
         /// The topics to switch.
         topics: Vec<Arc<str>> [0..],
-        /// The selected topics that were stopped before.
+        /// The selected topics whose mirroring had already stopped.
         stopped: Vec<Arc<str>> [0..],
         /// For a dry run: why the switch would be blocked, or null.
         obstacle: Option<Arc<str>> [0..],
@@ -113,7 +114,7 @@ impl SwitchFields {
         })
     }
 
-    /// `None` without a switch, or for a step of a later version.
+    /// Returns `None` if there was no switch, or if only a later version knows its step.
     #[doc(hidden)]
     pub fn into_value(self) -> Option<SwitchValue> {
         let step = *SwitchStep::ALL.get(usize::try_from(self.step).ok()?)?;

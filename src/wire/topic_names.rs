@@ -65,15 +65,16 @@ untranslated! {
     sasl::SaslHandshakeRequest,
 }
 
-// These requests go to a source, but not for its topics. ListConfigResources asks only for groups.
-// The topics in the assignments of DescribeGroups are read only at a destination.
+// These requests go to a source, but no topic name in them matters there. ListConfigResources asks
+// only for groups. The topics in the assignments of DescribeGroups are read only at a destination.
 untranslated! {
     admin::DescribeGroupsRequest,
     admin::ListConfigResourcesRequest,
 }
 
-// These requests never go to a source with a prefix. They are for the destination, or for the
-// source of a drill or a replay, which drop the prefix of their mirror.
+// These requests are never sent on a connection that translates names. They go to the destination.
+// The `drill` and `replay` commands also send some to a source, but without applying their mirror's
+// prefix.
 untranslated! {
     admin::AddPartitionsToTxnRequest,
     admin::AlterShareGroupOffsetsRequest,
@@ -465,7 +466,8 @@ mod tests {
         assert_eq!(response, naming(COPY));
     }
 
-    // The groups in these tables have names like topics, and must keep them.
+    // The consumer groups in these tests are named like topics, and their names must not be
+    // translated.
     #[test]
     fn the_topic_prefix_is_removed_from_requests_to_the_source() {
         request_gets_original(|name| {
@@ -627,7 +629,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_topic_acl_becomes_a_prefixed_acl() {
+    fn a_source_acl_on_all_topics_becomes_an_acl_on_the_mirrors_topic_prefix() {
         let on_all_groups = acl_resource(GROUP, "*", PatternType::Literal);
         let on_all_topics = acl_resource(TOPIC, "*", PatternType::Literal);
         let mut response = DescribeAclsResponse::default()
@@ -640,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn log_start_offsets_are_raised_only_if_the_broker_returned_one() {
+    fn a_log_start_offset_is_raised_to_where_mirroring_starts_only_if_the_broker_returned_one() {
         use list_offsets::{
             EARLIEST, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
             ListOffsetsResponse, ListOffsetsTopic, ListOffsetsTopicResponse,

@@ -1,7 +1,8 @@
 //! The stored format of the state topic records (*notes*) about topics that are no longer mirrored,
-//! because they were deleted or recreated on the source, deselected or finished. They say why
-//! mirroring ended, what the copy on the destination contains, and its *outlook*: whether it
-//! expires, is replaced, or is kept for a given reason.
+//! because they were deleted or recreated on the source, are no longer selected by the
+//! configuration, or were ended with `truemirror finish`. They say why mirroring ended, what the
+//! copy on the destination contains, and its *outlook*: whether it expires, is replaced, or is kept
+//! for a given reason.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ const ERROR: i8 = 21;
 const NO_OFFSET: i64 = -1;
 
 wire_struct! {
-    /// Value of type 90.
+    /// Value of type 90: why and since when a topic is no longer mirrored.
     pub struct UnmirroredFields {
         cause: i8 [0..],
         since_ms: i64 [0..],
@@ -48,7 +49,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 96.
+    /// Value of type 96: the ACLs that deny Write, which `truemirror finish` has left on the
+    /// standby's topic.
     pub struct FenceFields {
         denies_all_users: bool [0..],
         principals: Vec<Arc<str>> [0..],
@@ -56,15 +58,21 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 91.
+    /// Value of type 91: the remaining copy of a topic that the source has deleted or recreated.
     pub struct KeptCopyFields {
         outlook: OutlookFields [0..],
         partitions: Vec<ContentsFields> [0..],
         bytes: i64 [0..],
+        /// truemirror has read every partition of the copy to its end.
         is_read: bool [0..],
+        /// Checksums of the consumer offsets that the copy had right after the deletion, to detect
+        /// groups that have used it since; null until they are read.
         first_offset_checksums: Option<Vec<i64>> [0..],
+        /// The groups on the active cluster that still subscribe to the deleted topic.
         subscribers: Vec<Arc<str>> [0..],
+        /// The topic to which the deleted topic's records are saved before the copy is replaced.
         old_records_topic: Option<Arc<str>> [0..],
+        /// The same for the records that clients wrote to the copy, which the source never had.
         own_records_topic: Option<Arc<str>> [0..],
     }
 }
@@ -72,8 +80,11 @@ wire_struct! {
 wire_struct! {
     pub struct ContentsFields {
         partition: i32 [0..],
+        /// The next offset of the copy that truemirror has to read.
         read_end: i64 [0..],
+        /// The offset after the last record, or 0. Only control records follow it.
         records_end: i64 [0..],
+        /// The offset of the first record that a client wrote to the copy, or -1.
         own_from: i64 [0..],
     }
 }
@@ -82,14 +93,15 @@ wire_struct! {
     pub struct OutlookFields {
         kind: i8 [0..],
         expires_ms: i64 [0..],
-        /// A group or an error.
+        /// The consumer group or the error that is the reason for keeping the copy.
         detail: Option<Arc<str>> [0..],
     }
 }
 
 wire_struct! {
-    /// Value of type 92.
+    /// Value of type 92: a topic to which the old records of a recreated topic are saved.
     pub struct OldRecordsFields {
+        /// False while the records are still being saved.
         is_saved: bool [0..],
         since_ms: i64 [0..],
         topic_id: TopicId [0..],
@@ -98,7 +110,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 95.
+    /// Value of type 95: the ids of topics that disappeared from the source together with all other
+    /// mirrored topics, so the cluster may have been wiped.
     pub struct WipedFields {
         topics: Vec<TopicId> [0..],
     }
@@ -125,7 +138,8 @@ impl UnmirroredFields {
                 DELETED => UnmirroredCause::Deleted,
                 RECREATED => UnmirroredCause::Recreated,
                 FINISHED => UnmirroredCause::Finished,
-                // A cause that only a newer version knows must not make a copy expire.
+                // A cause that only a newer version knows must not make a copy expire. So it is
+                // read as `Deselected`, whose copies are kept.
                 _ => UnmirroredCause::Deselected,
             },
             since_ms: self.since_ms,

@@ -12,7 +12,7 @@ use super::schema::wire_struct;
 wire_struct! {
     /// The watch on a source topic.
     pub struct SourceWatchFields {
-        /// Its beginning, in milliseconds since 1970; -1: there is no watch.
+        /// When the watch began, in milliseconds since 1970; -1: there is no watch.
         began_ms: i64 [0..] = -1,
         /// The watch has ended.
         is_over: bool [0..],
@@ -20,7 +20,7 @@ wire_struct! {
         topic_id: TopicId [0..],
         /// Its partitions, by index.
         partitions: Vec<WatchedPartitionFields> [0..],
-        /// The first producers that wrote after the stop.
+        /// The first producers that wrote after the failover.
         producers: Vec<LateProducerFields> [0..],
     }
 }
@@ -30,7 +30,7 @@ wire_struct! {
     pub struct WatchedPartitionFields {
         /// Offsets from here on are not counted yet, or -1.
         end: i64 [0..],
-        /// The records since the stop.
+        /// The number of records written since the failover.
         records: i64 [0..],
         /// The offset of the first of them, or -1.
         first_offset: i64 [0..],
@@ -38,7 +38,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// A producer that wrote to the source after the stop.
+    /// A producer that wrote to the source after the failover.
     pub struct LateProducerFields {
         /// The producer id.
         producer_id: ProducerId [0..] = ProducerId::NONE,

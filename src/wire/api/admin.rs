@@ -75,23 +75,23 @@ calls! {
     DescribeConfigsRequest => DescribeConfigsResponse;
     "IncrementalAlterConfigs" key 44, versions 1..=1, flexible from 1:
     IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
-    // From the first version that lists groups.
+    // Version 1 is the first that can list groups.
     "ListConfigResources" key 74, versions 1..=1, flexible from 0:
     ListConfigResourcesRequest => ListConfigResourcesResponse;
     "DescribeCluster" key 60, versions 0..=2, flexible from 0:
     DescribeClusterRequest => DescribeClusterResponse;
     "DescribeTopicPartitions" key 75, versions 0..=0, flexible from 0:
     DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
-    // From the first version with permissions. Later versions have an error for a group that was
-    // never used.
+    // Version 3 is the first that returns the authorized operations. Versions after 5 return an
+    // error for a group that was never used.
     "DescribeGroups" key 15, versions 3..=5, flexible from 5:
     DescribeGroupsRequest => DescribeGroupsResponse;
     "ConsumerGroupDescribe" key 69, versions 0..=0, flexible from 0:
     ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
     "ListGroups" key 16, versions 2..=5, flexible from 3:
     ListGroupsRequest => ListGroupsResponse;
-    // From the first version that can ask for stable offsets. Later versions know topics only by
-    // id.
+    // Version 7 is the first that can ask for stable offsets. Versions after 9 identify topics only
+    // by id.
     "OffsetFetch" key 9, versions 7..=9, flexible from 6:
     OffsetFetchRequest => OffsetFetchResponse;
     "OffsetCommit" key 8, versions 6..=9, flexible from 8:

@@ -42,7 +42,7 @@ wire_struct! {
 }
 
 impl ApiVersion {
-    /// The versions of a request that this codec reads.
+    /// Returns the range of versions of the request `R` that this codec supports.
     pub fn of<R: Request>() -> Self {
         Self {
             api_key: R::API_KEY,

@@ -158,7 +158,7 @@ mod tests {
 
     /// Kafka 4.4.0 accepted these bytes after the fields of version 1.
     #[test]
-    fn cordoned_directories_are_written_as_kafka_reads_them() {
+    fn cordoned_log_directories_in_a_heartbeat_are_encoded_as_kafka_reads_them() {
         let tags = |cordoned_log_dirs| {
             let request = BrokerHeartbeatRequest {
                 cordoned_log_dirs,

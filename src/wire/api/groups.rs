@@ -14,8 +14,8 @@ use crate::bounded::{DecodeError, Reader, Writer};
 use crate::error_code::ErrorCode;
 use crate::schema::{Field, Layout, wire_api, wire_struct};
 
-/// The name of the protocol that a coordinator chose. If there is none, it is null from version 7
-/// of JoinGroup on, and an empty string before.
+/// The name of the protocol that the group coordinator chose. If there is none, it is null from
+/// version 7 of JoinGroup on, and an empty string before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolName(pub Option<Arc<str>>);
 

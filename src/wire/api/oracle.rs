@@ -228,7 +228,7 @@ fn bad_bytes_are_errors<O: Message>(name: &str) {
                     *byte = bits[2];
                 }
             }
-            // Either is fine; only a panic, an abort or a wait is not.
+            // Decoding may succeed or fail, but it must not panic, abort or hang.
             drop(O::decode_body(version, &mut Reader::new(mutated.into())));
             let noise: Vec<u8> = (0..seed.next_bits() % 200)
                 .map(|_| seed.next_bits().to_le_bytes()[0])

@@ -77,7 +77,7 @@ mod tests {
     use crate::schema::Message;
 
     #[test]
-    fn version_1_has_the_lag_between_the_leader_epoch_and_the_error() {
+    fn a_version_1_response_has_the_lag_between_the_leader_epoch_and_the_error_code() {
         let bytes = [
             &b"\0\0\0\0\x02\x02g\x02\x02t"[..],
             &[7; 16],

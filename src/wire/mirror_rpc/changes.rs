@@ -20,16 +20,18 @@ pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
     patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
 }
 
-/// Extra information about an accepted change of a topic. The released response has no field for
-/// it, so it is sent as a fixed sentence in the error message field.
+/// Extra information about an accepted change of a topic. The response format is already released
+/// and has no field for it, so it is sent as a fixed sentence in the error message field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicRemark {
-    /// The stop raises the leader epochs. An older process ignores that field of the request, and
-    /// sends no remark.
+    /// Confirms that stopping the topic will also raise its leader epochs, as requested. An older
+    /// process ignores that field of the request, and sends no remark.
     RaisesEpochs,
-    /// `recover` retries nothing, and only dismisses the warning about writes after the stop.
+    /// `recover` retries nothing, and only dismisses the warning that producers wrote to the source
+    /// after mirroring had stopped.
     AcknowledgesWrites,
-    /// `recover` retries nothing, and only acknowledges some other finding that needed action.
+    /// `recover` retries nothing, and only dismisses some other warning that needed an operator's
+    /// action.
     AcknowledgesFinding,
 }
 
@@ -158,8 +160,8 @@ topic_call! {
     "StartMirrorTopics" key 95:
     StartMirrorTopicsRequest<StartMirrorTopic> => StartMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not
-        /// compare.
+        /// The offset of truemirror's state topic at which the sender checked this request; -1:
+        /// apply it to the current state.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {
@@ -171,22 +173,23 @@ topic_call! {
 }
 
 topic_call! {
-    /// Makes mirrored topics ordinary topics.
+    /// Stops mirroring topics, which makes them ordinary, writable topics.
     "StopMirrorTopics" key 96:
     StopMirrorTopicsRequest<MirrorTopicName> => StopMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not
-        /// compare.
+        /// The offset of truemirror's state topic at which the sender checked this request; -1:
+        /// apply it to the current state.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {
         /// Regular expressions for the whole names of further topics to stop.
         0 => patterns: Vec<Arc<str>> [0..],
-        /// Ours: requests a switch instead of a stop. The other fields then select no topic, so
-        /// that an older process stops nothing.
+        /// Ours: requests a planned switch, which loses no records, instead of an immediate stop.
+        /// The other fields then select no topic, so that an older process, which ignores this
+        /// field, stops nothing.
         1020 => switch: SwitchOptionsFields [0..],
-        /// Ours: raise the leader epochs. The result of each topic confirms this with a message and
-        /// no error.
+        /// Ours: raise the destination's leader epochs above those of the source. The result of
+        /// each topic confirms this with a message and no error.
         1060 => raise_epochs: bool [0..],
     }
     response {
@@ -200,8 +203,8 @@ topic_call! {
     "PauseMirrorTopics" key 102:
     PauseMirrorTopicsRequest<MirrorTopicName> => PauseMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not
-        /// compare.
+        /// The offset of truemirror's state topic at which the sender checked this request; -1:
+        /// apply it to the current state.
         state_validation_offset: i64 [0..] = -1,
     }
 }
@@ -211,8 +214,8 @@ topic_call! {
     "ResumeMirrorTopics" key 103:
     ResumeMirrorTopicsRequest<MirrorTopicName> => ResumeMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not
-        /// compare.
+        /// The offset of truemirror's state topic at which the sender checked this request; -1:
+        /// apply it to the current state.
         state_validation_offset: i64 [0..] = -1,
     }
 }
@@ -222,8 +225,8 @@ topic_call! {
     "RecoverMirrorTopics" key 106:
     RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
     tagged {
-        /// Ours: true if another process has forwarded the request to the coordinator of the
-        /// mirror.
+        /// Ours: true if another process has forwarded the request to the process that coordinates
+        /// the mirror.
         1050 => forwarded: bool [0..],
     }
 }
@@ -238,8 +241,8 @@ wire_struct! {
     pub struct DeleteClusterMirrorRequest {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
-        /// The offset in the log of desired states that the states were checked at; -1: do not
-        /// compare.
+        /// The offset of truemirror's state topic at which the sender checked this request; -1:
+        /// apply it to the current state.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {

@@ -1,6 +1,6 @@
 //! Classifies the mirror requests: which of them change something on an operator's behalf, and
-//! where their responses have the results. The command line and the listener both use this, so they
-//! agree on which of them logs a command.
+//! where their responses have the results. The command line and the daemon that serves the requests
+//! both use this, so they agree on which of them writes a command to the audit log.
 
 use std::sync::Arc;
 
@@ -31,16 +31,20 @@ pub enum OperatorAction {
     Resume,
     Recover,
     Delete,
+    /// A planned move of the clients to the standby cluster.
     Switch,
     Failover,
+    /// `truemirror finish`, which ends mirroring permanently.
     Finish,
-    /// The second request of `failover --abandon-source`.
+    /// The second request of `failover --abandon-source`, which ends the wait for the source's last
+    /// records.
     AbandonSource,
 }
 
 impl OperatorAction {
-    /// The name of the command. A `typed` name is used only if it is an alias for this action, so
-    /// that a caller cannot pass a failover off as a pause.
+    /// Returns the command name to log. `typed` is the name that the operator typed. It is used
+    /// only if it is an alias for this action, so that a caller cannot pass a failover off as a
+    /// pause.
     pub fn command(self, typed: Option<&str>) -> &'static str {
         match self {
             Self::Start => "start",
@@ -75,7 +79,7 @@ pub enum ChangeResults<'r> {
     Switch(&'r SwitchResult),
 }
 
-/// Any request that the listener serves.
+/// Any request that the daemon serves.
 pub trait MirrorRequest: Request {
     /// `None` unless this request changes something for an operator.
     fn change(&self) -> Option<RequestedChange> {
@@ -94,7 +98,8 @@ impl MirrorRequest for DescribeReadinessRequest {}
 impl MirrorRequest for DescribeSignsRequest {}
 impl MirrorRequest for DescribeStopsRequest {}
 impl MirrorRequest for ListClusterMirrorsRequest {}
-/// Not logged as a change: the request that follows the permit logs the command.
+/// This request only approves the removal of diverged records, and is not logged as a change. The
+/// command sends its actual request next, and that one is logged.
 impl MirrorRequest for PermitRepairsRequest {}
 impl MirrorRequest for ReadMirrorStatesRequest {}
 impl MirrorRequest for ReportCommandRequest {}

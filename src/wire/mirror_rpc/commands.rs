@@ -14,8 +14,9 @@ pub const PEER_CLIENT_ID: &str = "truemirror-peer";
 /// The client id of the command line.
 pub const COMMAND_CLIENT_ID: &str = "truemirror-cli";
 
-/// The client ID for a command that was typed with this name. The released requests have no field
-/// for the name, and an extra request would delay a failover.
+/// Returns the client ID for a command that was typed with this name. The name travels there
+/// because the request formats are already released and have no field for it, and an extra request
+/// would delay a failover.
 pub fn client_id_of_command(name: &str) -> String {
     format!("{COMMAND_CLIENT_ID}/{name}")
 }
@@ -28,16 +29,18 @@ pub fn typed_name(client_id: &str) -> Option<&str> {
 /// The result of a command in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandResult {
-    /// The change is recorded, and the partitions follow it.
+    /// The change is stored, and the partitions will apply it.
     Accepted,
-    /// A switch has started, and continues in the mirror's coordinator.
+    /// A planned switch has started, and continues in the process that coordinates the mirror.
     Begun,
     AlreadyRunning,
     Done,
     NothingToDo,
+    /// Some topics were accepted, and others rejected.
     PartlyRefused,
     Refused,
     NotAuthorized,
+    /// The command needed the operator's confirmation, and did not get it.
     NotConfirmed,
     Failed,
     /// The command may have changed something.
@@ -67,7 +70,7 @@ impl CommandResult {
     pub fn from_error(code: ErrorCode) -> Self {
         match code {
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Self::NotAuthorized,
-            // These errors can come after a part of the change is recorded.
+            // These errors can occur after a part of the change has been stored.
             ErrorCode::REQUEST_TIMED_OUT | ErrorCode::BROKER_NOT_AVAILABLE => Self::Unknown,
             _ if code.is_coordinator_error() => Self::Unknown,
             _ => Self::Refused,

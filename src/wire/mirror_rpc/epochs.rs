@@ -13,7 +13,7 @@ wire_struct! {
         mirror_name: Arc<str> [0..],
         /// Why there is no forecast, or null.
         error_message: Option<Arc<str>> [0..],
-        /// The partitions whose stop is not complete.
+        /// The partitions whose mirroring has not completely stopped yet.
         partitions: Vec<EpochForecastPartition> [0..],
     }
 }

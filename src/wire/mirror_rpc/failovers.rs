@@ -1,6 +1,7 @@
-//! truemirror's own requests for a switch (a planned move) and a stop (a failover): start a switch,
-//! stop waiting for the source, and query the results of stops, the progress of partitions, and
-//! affected applications.
+//! truemirror's own requests for moving clients to the standby cluster. A *switch* is a planned
+//! move. A *stop* ends the mirroring of a topic and makes it writable, as in a failover. The
+//! requests start a switch, end the wait for an unreachable source, and query the results of stops,
+//! the progress of partitions, and affected applications.
 //!
 //! They are separate from the requests of KIP-1279, which stay unchanged, so that an older version
 //! of the command still gets the checks that it had.
@@ -52,7 +53,7 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Makes the stops in progress give up waiting for their source.
+    /// Tells the stops in progress not to wait any longer for the source's last records.
     pub struct AbandonSourceRequest {
         mirror_name: Arc<str> [0..],
         topics: Vec<Arc<str>> [0..],
@@ -75,7 +76,7 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests the recorded stops of a mirror.
+    /// Requests the stored results of a mirror's stops, by topic.
     pub struct DescribeStopsRequest {
         mirror_name: Arc<str> [0..],
     }
@@ -95,7 +96,9 @@ wire_struct! {
         stop: StopFields [0..],
     }
     tagged {
+        /// The configs that the stop could not set to the source's values.
         0 => config_mismatches: MismatchesFields [0..],
+        /// Why the stop could not raise the leader epochs of all partitions, or null.
         1 => epochs_not_raised: Option<Arc<str>> [0..],
     }
 }
@@ -106,11 +109,12 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests what only the process that owns a partition knows: how far behind it is, and how it
-    /// was stopped.
+    /// Requests what only the process that mirrors a partition knows: how far behind the copy is,
+    /// and how it was stopped.
     pub struct DescribeCopiesRequest {
         mirror_name: Arc<str> [0..],
-        /// The process answers only for its own partitions.
+        /// True if another process has forwarded the request. The receiver then answers only for
+        /// the partitions that it mirrors itself.
         is_forwarded: bool [0..],
     }
 }
@@ -135,10 +139,11 @@ wire_struct! {
         partition_index: i32 [0..],
         /// Milliseconds since the copy last had every offset of its source, or -1.
         age_ms: i64 [0..],
-        /// One entry if this owner has stopped the partition, else none.
+        /// One entry if the process that mirrors the partition has stopped it, else none.
         stop: Vec<StoppedPartitionFields> [0..],
     }
     tagged {
+        /// The offsets at the end of the copy at which a record may be missing or shifted.
         0 => unconfirmed: UnconfirmedFields [0..],
     }
 }
@@ -188,8 +193,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests the signs, on a mirror's destination, of applications that store their position
-    /// outside Kafka.
+    /// Requests evidence (*signs*), on a mirror's destination, of applications that store their
+    /// position outside Kafka.
     pub struct DescribeSignsRequest {
         mirror_name: Arc<str> [0..],
     }
@@ -224,7 +229,7 @@ impl DescribeSignsResponse {
         }
     }
 
-    /// Leaves out the positions that only a newer version knows.
+    /// Leaves out the kinds of application that only a newer version knows.
     pub fn into_signs(self) -> Signs {
         let signs = self.signs.into_iter().filter_map(|described| {
             let position = OutsidePosition::from_name(&described.position)?;

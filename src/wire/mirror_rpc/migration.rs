@@ -17,7 +17,8 @@ wire_api! {
 
 wire_struct! {
     pub struct DescribeApplicationsRequest {
-        /// The names of mirrors or of their pairs; an empty list means all mirrors.
+        /// The names of mirrors, or of pairs (two mirrors in opposite directions); an empty list
+        /// means all mirrors.
         mirror_names: Vec<Arc<str>> [0..],
     }
 }
@@ -44,7 +45,8 @@ wire_struct! {
         /// Regular expressions for whole topic names.
         patterns: Vec<Arc<str>> [0..],
         dry_run: bool [0..],
-        /// True if another process has forwarded the request to the coordinator of the mirror.
+        /// True if another process has forwarded the request to the process that coordinates the
+        /// mirror.
         is_forwarded: bool [0..],
     }
 }
@@ -55,7 +57,7 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
         /// The selected topics.
         topics: Vec<MirrorTopicResult> [0..],
-        /// The result of the checks before the finish, as JSON.
+        /// The result of the checks that run before mirroring is ended, as JSON.
         report: Bytes [0..],
     }
 }

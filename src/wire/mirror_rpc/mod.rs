@@ -1,6 +1,6 @@
-//! The messages that truemirror's listener serves: the mirror requests of KIP-1279 (cluster
-//! mirroring), and truemirror's own with API keys from 10000 on. All are at version 0 and flexible.
-//! The `server` crate handles them.
+//! The messages that the truemirror daemon serves on its own port: the mirror requests of KIP-1279
+//! (cluster mirroring), and truemirror's own with API keys from 10000 on. All are at version 0 and
+//! flexible. The `server` crate handles them.
 //!
 //! ReadMirrorStates and WriteMirrorStates have the keys, fields and numbers of the KIP's page of
 //! June 2026, and the other requests those of the prototype of July 2026. "Ours" marks a field that

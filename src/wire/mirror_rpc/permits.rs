@@ -25,7 +25,8 @@ wire_struct! {
         described_topics: Vec<Arc<str>> [0..],
         /// The permits to store.
         permits: Vec<TopicLogEnds> [0..],
-        /// True if another process has forwarded the request to the coordinator of the mirror.
+        /// True if another process has forwarded the request to the process that coordinates the
+        /// mirror.
         forwarded: bool [0..],
     }
 }

@@ -1,6 +1,6 @@
 //! The DescribeReadiness request, truemirror's own, which asks a process whether its mirrors are
-//! ready for a switch. `truemirror status` shows the result. The report is JSON, which this file
-//! treats as opaque bytes.
+//! ready for a switch, the planned move of clients to the standby cluster. `truemirror status`
+//! shows the result. The report is JSON, which this file treats as opaque bytes.
 
 use std::sync::Arc;
 
@@ -16,10 +16,11 @@ wire_api! {
 
 wire_struct! {
     pub struct DescribeReadinessRequest {
-        /// The names of mirrors or of their pairs; an empty list means all mirrors.
+        /// The names of mirrors, or of pairs (two mirrors in opposite directions); an empty list
+        /// means all mirrors.
         mirror_names: Vec<Arc<str>> [0..],
-        /// 0: only names and active topics. 1: also whether the clusters are reachable. 2: also the
-        /// findings. 3: also the lag.
+        /// How much the report includes. 0: only names and active topics. 1: also whether the
+        /// clusters are reachable. 2: also the problems found. 3: also the lag.
         depth: i8 [0..],
         /// A cluster that takes longer than this counts as unreachable.
         timeout_ms: i32 [0..],

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::schema::wire_struct;
 
 wire_struct! {
-    /// The topics of a mirror whose removals are wanted.
+    /// Asks which records a command would remove from some topics of a mirror.
     pub struct RemovalQuery {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
@@ -26,7 +26,7 @@ wire_struct! {
     pub struct MirrorRemovals {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
-        /// False with `on_divergence = "fail"`.
+        /// False if the mirror never removes records, because of `on_divergence = "fail"`.
         may_remove: bool [0..],
         /// True if the records that only the destination has are saved first.
         rescue: bool [0..],

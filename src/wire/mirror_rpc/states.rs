@@ -92,20 +92,22 @@ wire_struct! {
         0 => previous_state: i8 [0..] = 16,
         /// The number of automatic retry attempts while in FAILED state.
         1 => retry_attempt: i16 [0..],
-        /// Ours: the state epoch, or -1 if there is no state.
+        /// Ours: the state epoch, a version number that counts the changes of the partition's
+        /// state; -1 if there is no state.
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: why the partition is FAILED, or the message for `error_code`.
         1001 => error_message: Option<Arc<str>> [0..],
         /// Ours: the offset, exclusive, up to which the partition was mirrored when it was stopped,
         /// or -1.
         1002 => last_mirror_offset: i64 [0..] = -1,
-        /// Ours: records below this offset are adopted, because they were there before the mirror;
-        /// or -1.
+        /// Ours: the destination's records below this offset were there before the mirror started;
+        /// -1 if not stored.
         1003 => adopted_below: i64 [0..] = -1,
-        /// Ours: the generation of the partition's producer id.
+        /// Ours: the generation of the producer id with which truemirror writes to the partition.
+        /// It changes when an id has no producer epochs left.
         1004 => producer_generation: i32 [0..],
-        /// Ours: the destination topic that differs, which made the partition FAILED; all zero:
-        /// none.
+        /// Ours: the id of the destination topic, if the partition is FAILED because that topic
+        /// differs from its source; all zero otherwise.
         1006 => diverged_topic_id: TopicId [0..],
         /// Ours: the first offset there that differs from the source; -1: only another partition
         /// differs.
@@ -115,9 +117,11 @@ wire_struct! {
         1008 => gap_from: i64 [0..] = -1,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
-        /// Ours: the copy may have missed deletions from this offset on; -1: none.
+        /// Ours: the copy of a compacted topic may have missed tombstones from this offset on; -1:
+        /// none.
         1010 => uncertain_from: i64 [0..] = -1,
-        /// Ours: the stage of a fill; 0: none.
+        /// Ours: whether the log may hold the placeholder records that truemirror writes at empty
+        /// offsets, and how far their removal has come (a `FillStage`); 0: none.
         1080 => fill_stage: i8 [0..],
     }
 }
@@ -160,20 +164,23 @@ wire_struct! {
         state: i8 [0..],
     }
     tagged {
-        /// Ours: the expected state epoch; -1: any.
+        /// Ours: the state epoch (version) that the stored state must have for the write to
+        /// succeed; -1: any.
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: why the partition is FAILED.
         1001 => error_message: Option<Arc<str>> [0..],
         /// Ours: the offset, exclusive, up to which the partition was mirrored; -1: unchanged.
         1002 => last_mirror_offset: i64 [0..] = -1,
-        /// Ours: records below this offset are adopted, because they were there before the mirror;
+        /// Ours: the destination's records below this offset were there before the mirror started;
         /// -1: unchanged.
         1003 => adopted_below: i64 [0..] = -1,
         /// Ours: the generation of the partition's producer ID; -1: unchanged.
         1004 => producer_generation: i32 [0..] = -1,
-        /// Ours: the number of failures in a row; -1: never retry; -2: the coordinator counts.
+        /// Ours: the number of failures in a row; -1: never retry; -2: the coordinator counts them
+        /// itself.
         1005 => retry_attempt: i16 [0..] = -2,
-        /// Ours: the destination topic that differs, with the error message; all zero: none.
+        /// Ours: the id of the destination topic, if it differs from its source. It is sent
+        /// together with `error_message`. All zero: none.
         1006 => diverged_topic_id: TopicId [0..],
         /// Ours: the first offset there that differs from the source; -1: only another partition
         /// differs.
@@ -183,12 +190,14 @@ wire_struct! {
         1008 => gap_from: i64 [0..] = -2,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
-        /// Ours: the copy may have missed deletions from this offset on; -1: none.
+        /// Ours: the copy of a compacted topic may have missed tombstones from this offset on; -1:
+        /// none.
         1010 => uncertain_from: i64 [0..] = -1,
-        /// Ours: the history of the partition's current period of mirroring; unchanged if it has no
-        /// topic IDs.
+        /// Ours: which offsets the partition's current period of mirroring has copied; unchanged if
+        /// the value has no topic IDs.
         1011 => history: HistoryFields [0..],
-        /// Ours: the stage of a fill; -1: unchanged.
+        /// Ours: whether the log may hold placeholder records, and how far their removal has come
+        /// (a `FillStage`); -1: unchanged.
         1080 => fill_stage: i8 [0..] = -1,
     }
 }

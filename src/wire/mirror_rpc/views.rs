@@ -79,15 +79,16 @@ wire_struct! {
         0 => cluster_id: Option<Arc<str>> [0..],
         /// For a failback: the partitions whose last mirrored epoch is wanted.
         1 => last_mirror_epoch_lookups: Vec<LastMirrorEpochLookup> [0..],
-        /// Ours: true to request the losses of a failover now. The answering process asks both
+        /// Ours: asks what a failover would lose now. For this, the answering process queries both
         /// clusters for all partitions.
         1000 => forecast: bool [0..],
         /// Ours: asks which records a command would remove at the destination. The answering
         /// process compares both clusters.
         1010 => removal_queries: Vec<RemovalQuery> [0..],
-        /// Ours: true if only the switch of each mirror is wanted.
+        /// Ours: true if only the progress of each mirror's switch (a planned move of the clients
+        /// to the destination) is wanted.
         1020 => only_switch: bool [0..],
-        /// Ours: also forecast a stop that raises the leader epochs.
+        /// Ours: also forecast the effect of a switch or failover with `--raise-epochs`.
         1060 => epoch_forecast: bool [0..],
     }
 }
@@ -104,7 +105,7 @@ wire_struct! {
 
 wire_struct! {
     /// The progress of mirrors (DescribeClusterMirrors). A process answers only for the partitions
-    /// that it owns.
+    /// that it mirrors itself.
     pub struct DescribeClusterMirrorsResponse {
         /// The duration in milliseconds for which the request was throttled due to a quota
         /// violation, or zero if the request did not violate any quota.
@@ -123,14 +124,14 @@ wire_struct! {
         1000 => members: Vec<MirrorMember> [0..],
         /// Ours: the id of the process that answers.
         1001 => answering: Option<Arc<str>> [0..],
-        /// Ours: the forecasts, if they were asked for.
+        /// Ours: what a failover of each mirror would lose, if `forecast` was set.
         1002 => forecasts: Vec<MirrorForecast> [0..],
         /// Ours: the `group.id` of the process that answers.
         1003 => group_id: Option<Arc<str>> [0..],
         /// Ours: the responses to `removal_queries`, for the mirrors that the answering process
         /// has.
         1010 => removals: Vec<MirrorRemovals> [0..],
-        /// Ours: the forecasts of stops that raise the leader epochs.
+        /// Ours: the effect of `--raise-epochs` for each mirror, if `epoch_forecast` was set.
         1060 => epoch_forecasts: Vec<EpochForecast> [0..],
     }
 }
@@ -159,14 +160,16 @@ wire_struct! {
         1003 => source_reachable: bool [0..] = true,
         /// Ours: the message for `error_code`, or the reason why the whole mirror is held up.
         1004 => error_message: Option<Arc<str>> [0..],
-        /// Ours: the sync jobs of the process that answers, if it coordinates the mirror.
+        /// Ours: the mirror's periodic sync jobs, such as consumer offset sync, if the answering
+        /// process coordinates the mirror.
         1005 => jobs: Vec<DescribedMirrorJob> [0..],
-        /// Ours: the running switch. With `only_switch` also the last one.
+        /// Ours: the switch in progress. With `only_switch`, the last switch if none is running.
         1020 => switch: SwitchFields [0..],
-        /// Ours: a description of the write fence that a switch has set on the source, with the
-        /// command that removes it; or null.
+        /// Ours: a description of the ACLs with which a switch has denied writes on the source,
+        /// with the command that removes them; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
-        /// Ours: the active cluster of a mirror that has a pair, in words.
+        /// Ours: which cluster is active, in words, if there is also a mirror in the opposite
+        /// direction.
         1040 => pair_summary: Option<Arc<str>> [0..],
     }
 }
@@ -176,9 +179,9 @@ wire_struct! {
     pub struct DescribedMirrorJob {
         /// Its name.
         name: Arc<str> [0..],
-        /// The time of its last complete round, in milliseconds since 1970, or -1.
+        /// The time of its last complete run, in milliseconds since 1970, or -1.
         last_success_ms: i64 [0..] = -1,
-        /// The error of the last round, or null.
+        /// The error of its last run, or null.
         error_message: Option<Arc<str>> [0..],
     }
 }
@@ -200,12 +203,13 @@ wire_struct! {
         /// Ours: the desired state of the topic, as a number; -1 if not known. The states of its
         /// partitions follow.
         1002 => desired_state: i8 [0..] = -1,
-        /// Ours: the state epoch of the topic's record, or -1.
+        /// Ours: the version of the topic's stored state, which counts its changes, or -1.
         1003 => state_epoch: i32 [0..] = -1,
-        /// Ours: the topic with the records that only the destination had before it was last
-        /// deleted or truncated, or null.
+        /// Ours: the topic to which truemirror saved the records that only the destination had,
+        /// before it last deleted or truncated this topic; or null.
         1004 => rescue_topic: Option<Arc<str>> [0..],
-        /// Ours: the records that producers wrote to the source after the stop.
+        /// Ours: the number of records that producers wrote to the source after mirroring had
+        /// stopped.
         1050 => records_after_stop: i64 [0..],
         /// Ours: the first of these producers.
         1051 => producers_after_stop: Vec<LateProducerFields> [0..],
@@ -250,16 +254,17 @@ wire_struct! {
         1002 => source_log_start_offset: i64 [0..] = -1,
         /// Ours: milliseconds until the next retry, or -1.
         1003 => next_retry_ms: i64 [0..] = -1,
-        /// Ours: the process that owns the partition.
+        /// Ours: the process that mirrors the partition.
         1004 => sidecar: Option<Arc<str>> [0..],
-        /// Ours: the state epoch, or -1.
+        /// Ours: the version of the partition's stored state, which counts its changes, or -1.
         1005 => state_epoch: i32 [0..] = -1,
         /// Ours: the newest records below this offset were compared with the source and are equal;
         /// -1 before the first comparison.
         1006 => verified_offset: i64 [0..] = -1,
         /// Ours: milliseconds since that comparison, or -1.
         1007 => last_verified_ms: i64 [0..] = -1,
-        /// Ours: how many of 10,000 offsets in both logs were found equal, or -1.
+        /// Ours: the share of the offsets in both logs that were compared and found equal, in parts
+        /// per 10,000, or -1.
         1008 => verified_share: i16 [0..] = -1,
     }
 }
@@ -306,7 +311,8 @@ wire_struct! {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
         /// Its partitions. Leaves out stopped partitions, and partitions whose logs are not known.
-        /// Empty if such a partition is so new that no process describes it.
+        /// The list is empty if a partition with unknown logs is so new that no process describes
+        /// it yet.
         partitions: Vec<ForecastPartition> [0..],
         /// The consumer groups that would read records again.
         groups: Vec<ForecastGroup> [0..],
@@ -314,8 +320,8 @@ wire_struct! {
         groups_unknown: Option<Arc<str>> [0..],
     }
     tagged {
-        /// `mirror.fetch.max_wait` in milliseconds, or -1. A stop waits this much longer for a dead
-        /// source.
+        /// `mirror.fetch.max_wait` in milliseconds, or -1. A failover waits this much longer for a
+        /// dead source, because a healthy source may also take this long to answer a Fetch.
         0 => long_poll_ms: i64 [0..] = -1,
     }
 }

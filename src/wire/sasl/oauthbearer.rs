@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn the_first_message_is_that_of_the_rfc_without_its_extensions() {
-        // RFC 7628, section 4.1, shows the same with an authorization id, a host and a port.
+        // RFC 7628, section 4.1, shows the same message with an authorization id, a host and a
+        // port.
         assert_eq!(
             &**first_message(TOKEN, &[]).unwrap(),
             b"n,,\x01auth=Bearer vF9dft4qmTc2Nvb3RlckBhbHRhdmlzdGEuY29tCg==\x01\x01"

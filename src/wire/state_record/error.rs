@@ -10,10 +10,10 @@ use crate::bounded::DecodeError;
 /// leaves unknown records in place.
 #[derive(Debug, Error)]
 pub enum StateRecordError {
-    /// A record type of a later version.
+    /// A record type that only a later version of truemirror knows.
     #[error("record of type {0}, which this version does not know")]
     UnknownType(i16),
-    /// A value of a later version.
+    /// A value in the format of a later version of truemirror.
     #[error("record of type {type_id} with a value of version {version}, newer than {VERSION}")]
     NewerVersion {
         /// The type.

@@ -1,7 +1,8 @@
 //! The stored format of the core records of the state topic, in which truemirror keeps its
 //! mirroring state: the number of each record type, and the fields of its key and value. The
 //! records describe a mirror, its topics and partitions, the ACLs that it has copied, and the
-//! coordinator (the process that writes a partition of the state topic).
+//! coordinator (the process that writes a partition of the state topic). A *stop* ends the
+//! mirroring of a topic and makes it writable, in a failover or a planned switch.
 
 use std::sync::Arc;
 
@@ -95,7 +96,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 0.
+    /// Value of type 0: the process that is the coordinator.
     pub struct CoordinatorFields {
         /// The ID of the process.
         sidecar: Arc<str> [0..],
@@ -109,7 +110,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 1.
+    /// Value of type 1: how far a partition was mirrored.
     pub struct LastMirrorEpochsFields {
         /// The source's leader epoch of the last mirrored record.
         last_mirror_epoch: LeaderEpoch [0..] = LeaderEpoch::NONE,
@@ -121,8 +122,9 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 2. The untagged fields follow an earlier draft of KIP-1279's
-    /// MirrorPartitionStateValue. Apache's value has more fields by now, in another order.
+    /// Value of type 2: the state of a partition. The untagged fields follow an earlier draft of
+    /// KIP-1279's MirrorPartitionStateValue. Apache's value has more fields by now, in another
+    /// order.
     pub struct PartitionFields {
         /// The state's number.
         state: i8 [0..],
@@ -134,11 +136,12 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
     }
     tagged {
-        /// Counts the records of this key.
+        /// The version of this value, which counts its changes.
         0 => state_epoch: i32 [0..],
-        /// Records below this offset were there before the mirror, which has adopted them.
+        /// The destination's records below this offset were there before the mirror started.
         1 => adopted_below: i64 [0..] = -1,
-        /// The generation of our producer id.
+        /// The generation of truemirror's producer id. It changes when an id has no producer epochs
+        /// left.
         2 => producer_generation: i32 [0..],
         /// The destination topic that differs from its source; all zero: none.
         3 => diverged_topic_id: TopicId [0..],
@@ -149,19 +152,22 @@ wire_struct! {
         5 => gap_from: i64 [0..] = -1,
         /// The end of the gap, exclusive.
         6 => gap_end: i64 [0..] = -1,
-        /// The copy may have missed deletions from this offset on; -1: none.
+        /// The copy of a compacted topic may have missed tombstones from this offset on; -1: none.
         7 => uncertain_from: i64 [0..] = -1,
-        /// The stage of a fill: 0 none, 1 prefix, 2 filling, 3 closing, 4 cleaning.
+        /// Whether the log may hold the placeholder records that truemirror writes at empty
+        /// offsets. 0: no, 1: they are being written for expired offsets, 2: they are being written
+        /// for holes left by compaction, 3: their last segment must still be rolled, 4: the log
+        /// cleaner is removing them.
         80 => fill_stage: i8 [0..],
     }
 }
 
 wire_struct! {
-    /// Value of type 3.
+    /// Value of type 3: the state of a topic.
     pub struct TopicFields {
         /// The number of the desired state.
         desired_state: i8 [0..],
-        /// Counts the records of this key.
+        /// The version of this value, which counts its changes.
         state_epoch: i32 [0..],
         /// The topic's id at the source.
         source_topic_id: TopicId [0..],
@@ -171,34 +177,39 @@ wire_struct! {
         restored_configs: Vec<ConfigFields> [0..],
     }
     tagged {
-        /// The destination topic that is being recreated; all zero: none.
+        /// The id of the diverged destination topic, while it is being recreated or truncated; all
+        /// zero: none.
         0 => recreating: TopicId [0..],
         /// Whether truemirror created the ACL that denies all writes to the destination topic.
         1 => write_denied: bool [0..],
-        /// The id of the write fence that the mirror has set at its source; 0: none.
+        /// The id of the *write fence* that the mirror has set at its source: ACLs that deny Write
+        /// on the cluster that clients have left in a switch. 0: none.
         30 => fence_at_source: i64 [0..],
-        /// The id of the last write fence that the mirror has taken over at its destination; 0:
-        /// none.
+        /// The id of the last write fence that the reverse mirror had set at this mirror's
+        /// destination, and that this mirror has taken over; 0: none.
         31 => fence_taken: i64 [0..],
-        /// The principals that the mirror denies in place of that fence.
+        /// The principals to which the mirror's own ACLs deny Write, in place of that fence.
         32 => denied_writers: Vec<Arc<str>> [0..],
-        /// The last sync of group offsets after the stop is complete.
+        /// True once the stop has synced the consumer offsets for the last time.
         2 => last_round_made: bool [0..],
-        /// The topic with the records that only the destination had.
+        /// The topic to which truemirror saved the records that only the destination had, before it
+        /// deleted or truncated this topic.
         3 => rescue_topic: Option<Arc<str>> [0..],
-        /// The stop first copies new partitions (1) or the whole topic (2); 0: nothing.
+        /// What the source has just added, and must be mirrored before the stop completes: new
+        /// partitions (1) or the whole topic (2); 0: nothing.
         11 => stop_adds: i8 [0..],
         /// The stop was for all topics of the mirror.
         12 => stopped_with_all: bool [0..],
         /// The leader epochs of the source, and the progress of a stop that raises those of the
         /// copy.
         60 => leader_epochs: LeaderEpochsFields [0..],
-        /// The number of the current period in which this mirror of a pair mirrors the topic (its
-        /// turn).
+        /// Numbers the periods in which this mirror and its reverse mirror alternately mirror the
+        /// topic. This is the number of the current period.
         40 => turn: i32 [0..],
-        /// The mirror claims the topic for the first time (1) or again (2); 0: no claim.
+        /// Announces that the mirror is about to start mirroring the topic, for the first time (1)
+        /// or again (2); 0: no announcement.
         41 => claim: i8 [0..],
-        /// The records in the rescue topic have not been removed from the original topic yet.
+        /// The records that were saved to `rescue_topic` have not been removed from this topic yet.
         4 => rescue_is_open: bool [0..],
         /// The number of partitions when the copy began; -1 if unknown.
         5 => first_partitions: i32 [0..] = -1,
@@ -218,13 +229,13 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 4.
+    /// Value of type 4: the state of a mirror.
     pub struct MirrorFields {
         /// The source cluster's id; empty if it had none.
         source_cluster_id: Arc<str> [0..],
         /// The fingerprint of the coordinator's configuration.
         fingerprint: i64 [0..],
-        /// Counts the records of this key.
+        /// The version of this value, which counts its changes.
         state_epoch: i32 [0..],
     }
     tagged {
@@ -238,7 +249,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 5.
+    /// Value of type 5: an ACL that the mirror has copied.
     pub struct CopiedAclFields {
         /// The time of this record, in milliseconds since 1970.
         time_ms: i64 [0..],
@@ -246,7 +257,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 6.
+    /// Value of type 6: a topic whose mirroring was stopped.
     pub struct StoppedTopicFields {
         /// The mirror that stopped the topic.
         mirror_name: Arc<str> [0..],

@@ -52,7 +52,7 @@ pub(super) fn encode(key: &StateKey) -> Result<Bytes, EncodeError> {
     w.into_bytes()
 }
 
-/// The record type, and the key.
+/// Returns the record type and the key.
 pub(super) fn decode(bytes: Bytes) -> Result<(i16, StateKey), StateRecordError> {
     let mut r = Reader::new(bytes);
     r.at("record type");

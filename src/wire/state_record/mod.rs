@@ -19,7 +19,7 @@ use crate::bounded::{EncodeError, Reader, Writer};
 use crate::schema::Field;
 pub use crate::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
 
-/// Key and value of a record; no value for a tombstone.
+/// Encodes the key and the value of a state record. A tombstone has no value.
 ///
 /// # Errors
 /// If a name is too long for the protocol's strings.
@@ -43,7 +43,7 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<StateRecord,
     })
 }
 
-/// The value of a record whose type `encode` does not know.
+/// Encodes a value, with its version number, for the record types that other modules define.
 pub(crate) fn encode_fields(fields: &impl Field) -> Result<Bytes, EncodeError> {
     let mut value = Writer::new();
     value.put_i16(VERSION);

@@ -277,7 +277,8 @@ fn unless_zero(topic_id: TopicId) -> Option<TopicId> {
     (!topic_id.is_zero()).then_some(topic_id)
 }
 
-/// The divergence, from its two fields in records and messages.
+/// Builds a `Divergence`, the place where a destination topic differs from its source, from the two
+/// fields that hold it in state records and messages. `None` if the topic id is all zero.
 pub fn divergence(topic_id: TopicId, offset: i64) -> Option<Divergence> {
     unless_zero(topic_id).map(|destination_topic_id| Divergence {
         destination_topic_id,
@@ -285,7 +286,8 @@ pub fn divergence(topic_id: TopicId, offset: i64) -> Option<Divergence> {
     })
 }
 
-/// The possible data loss of a partition, from its three fields in records and messages.
+/// Builds the certain and possible data loss of a partition from the three fields that hold it in
+/// state records and messages.
 pub fn doubts(gap_from: i64, gap_end: i64, uncertain_from: i64) -> DataLoss {
     DataLoss {
         gap: (gap_from >= 0 && gap_end > gap_from).then_some((gap_from, gap_end)),

@@ -106,7 +106,8 @@ impl ScramCredential {
             hash,
             salt,
             iterations,
-            // Nobody knows a client key with this hash, us included.
+            // This stands for the hash of a client key that nobody knows, not even this server, so
+            // no proof can match it.
             stored_key: invented("stored key"),
             server_key: invented("server key"),
         }
