@@ -1,5 +1,6 @@
-//! When a record is saved to a rescue topic, three headers preserve its original partition, offset
-//! and timestamp. This file adds them, and removes them again to restore the record for a replay.
+//! When a record is saved to a rescue topic before a repair removes it, three headers preserve its
+//! original partition, offset and timestamp. This file adds them, and removes them again when the
+//! record is replayed (sent to the active cluster).
 
 use std::str::FromStr;
 
@@ -7,7 +8,8 @@ use bytes::Bytes;
 use truemirror_domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
 use truemirror_wire::records::{Header, Record};
 
-/// The record for the rescue topic. Three more headers have its old partition, offset and time.
+/// Returns the record as it is stored in the rescue topic: timestamped `now_ms`, and with three
+/// more headers for its original partition, offset and timestamp.
 pub(crate) fn with_old_position(record: &Record, partition: i32, now_ms: i64) -> Record {
     let header = |key: &'static str, value: String| Header {
         key: Bytes::from_static(key.as_bytes()),
@@ -27,9 +29,9 @@ pub(crate) fn with_old_position(record: &Record, partition: i32, now_ms: i64) ->
     }
 }
 
-/// Restores a record from this partition of a rescue topic, including its original offset. `None`
-/// if no rescue has written it. Its producer may have used the same header names, so only the last
-/// headers are taken as ours.
+/// Restores a record from this partition of a rescue topic, including its original offset. Returns
+/// `None` if the record lacks our headers or they name another partition. The original producer may
+/// have used the same header names, so only the last headers are taken as ours.
 pub(crate) fn original(mut saved: Record, partition: i32) -> Option<Record> {
     saved.timestamp = pop_number(&mut saved.headers, TIMESTAMP_HEADER)?;
     saved.offset = pop_number(&mut saved.headers, OFFSET_HEADER)?;
@@ -47,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_saved_record_has_its_old_position_in_headers() {
+    fn a_saved_record_has_its_original_partition_offset_and_timestamp_in_headers() {
         let own = Header {
             key: Bytes::from_static(OFFSET_HEADER.as_bytes()),
             value: Some(Bytes::from_static(b"7")),

@@ -1,11 +1,13 @@
-//! Saves records before a repair destroys them. After a failover, the old cluster may have records
-//! that were never mirrored. Before its topic is truncated or deleted, they are copied to a *rescue
-//! topic* on the same cluster, from which `replay` can send them to the active cluster. In this
-//! crate, the *destination* is the cluster under repair.
+//! Saves records before a *repair* destroys them. After a failover, the old cluster may have
+//! records that were never mirrored, and a repair truncates or deletes its topic to bring it back
+//! in sync. Before that, the records are copied to a *rescue topic* on the same cluster, from which
+//! `replay` can send them to the active cluster. In this crate, the *destination* is the cluster
+//! under repair, and the *source* is the cluster that keeps its log.
 //!
-//! The rescue topic has the same partitions as the topic. Its last record tells how far a partition
-//! was saved, so that another process can continue after a crash. Each record is saved only once,
-//! because the appender knows the end offset of each rescue partition.
+//! The rescue topic has the same partitions as the topic. The last record of a rescue partition
+//! tells how far the original partition was saved, so that another process can continue after a
+//! crash. Each record is saved only once, because the writer tracks the end offset of each rescue
+//! partition and rereads its last record whenever the outcome of a write is unknown.
 
 mod batch;
 mod headers;
@@ -119,9 +121,9 @@ pub struct RescueParts {
     pub destination_topic_id: TopicId,
     /// Its number of partitions at the destination.
     pub partitions: i32,
-    /// The name of the rescue topic, by
-    /// [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). After a crash it must be
-    /// the same again.
+    /// The name of the rescue topic, as built by
+    /// [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). A process that continues
+    /// after a crash must use the same name.
     pub rescue_topic: Arc<str>,
     /// The number of replicas of the rescue topic; -1 for the broker's default.
     pub replication_factor: i16,
@@ -131,7 +133,7 @@ pub struct RescueParts {
     pub wall_clock_ms: fn() -> i64,
 }
 
-/// A rescue's decision about a record that only the destination has.
+/// The caller's choice of what to do with a record that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pick {
     Save,
@@ -145,7 +147,8 @@ type Picker<'p> = &'p mut (dyn FnMut(&Record) -> Pick + Send);
 /// The result of one pass over a partition.
 struct SavedPartition {
     index: i32,
-    /// The end of its log at the destination. All records below it are saved.
+    /// The end offset of the partition at the destination. All records below it that need saving
+    /// are saved.
     end: i64,
     records: u64,
 }
@@ -154,8 +157,9 @@ struct SavedPartition {
 #[derive(Debug)]
 pub struct Rescue {
     parts: RescueParts,
-    /// The destination, for writing to the rescue topic; `None` if records are only counted. It has
-    /// its own connections, because the cluster of a mirror forgets topics that are not mirrored.
+    /// A client of the destination for writing to the rescue topic; `None` if records are only
+    /// counted. It is separate from `parts.destination`, because a mirror's client drops the
+    /// metadata of topics that are not mirrored, such as the rescue topic.
     write_cluster: Option<Cluster>,
     /// The id of the rescue topic, once it exists.
     rescue_topic_id: OnceCell<TopicId>,
@@ -164,7 +168,7 @@ pub struct Rescue {
 }
 
 impl Rescue {
-    /// Sends no request yet.
+    /// Creates a rescue. This sends no request yet.
     ///
     /// # Errors
     /// If an address of the destination is wrong.
@@ -187,7 +191,7 @@ impl Rescue {
         }
     }
 
-    /// A rescue that counts its records and writes nothing.
+    /// Creates a rescue that only counts the records that it would save, and writes nothing.
     #[doc(hidden)]
     pub fn counting(parts: RescueParts) -> Self {
         Self {
@@ -199,12 +203,12 @@ impl Rescue {
     }
 
     /// Saves all partitions, each from its offset in `differs_at`, or from its log start if it has
-    /// none there. Goes over the ends of the logs again until nobody writes any more. Returns the
-    /// number of saved records. All of them are replicated then. Without such records there is no
-    /// rescue topic.
+    /// none there. Repeats this for newly written records until a pass finds that no end offset has
+    /// changed. Returns the number of saved records, once all in-sync replicas have them. If there
+    /// is nothing to save, no rescue topic is created.
     ///
     /// # Errors
-    /// See [`RescueError`]. The next call continues.
+    /// See [`RescueError`]. Calling it again continues after the records that are already saved.
     pub async fn save_topic(&self, differs_at: &BTreeMap<i32, i64>) -> Result<u64, RescueError> {
         let mut saved_ends: BTreeMap<i32, i64> = BTreeMap::new();
         let mut records = 0_u64;
@@ -253,11 +257,11 @@ impl Rescue {
     }
 
     /// Saves the records of one partition from the offset `from` on, to the end of its log. Leaves
-    /// out records that the source has. Returns the number of saved records. All of them are
-    /// replicated then.
+    /// out records that the source has. Returns the number of saved records, once all in-sync
+    /// replicas have them.
     ///
     /// # Errors
-    /// See [`RescueError`]. The next call continues.
+    /// See [`RescueError`]. Calling it again continues after the records that are already saved.
     pub async fn save_partition(&self, index: i32, from: i64) -> Result<u64, RescueError> {
         self.save_picked(index, from, &mut |_| Pick::Save).await
     }
@@ -277,7 +281,7 @@ impl Rescue {
 
     /// Saves the records at these `offsets` as long as they fit into the byte budget `room`, and
     /// subtracts their size from it. Several partitions can share the budget. Returns the offset up
-    /// to which this one is saved.
+    /// to which this partition is saved.
     #[doc(hidden)]
     pub async fn save_within(
         &self,
@@ -305,9 +309,9 @@ impl Rescue {
         Ok(saved_end)
     }
 
-    /// Like [`Rescue::save_partition`], for each pair of a partition and its first offset. Saves
-    /// several partitions at a time, because the writer of each one first waits half a second for
-    /// late requests of an earlier process.
+    /// Like [`Rescue::save_partition`], for each partition and first offset in `starts`. Saves
+    /// several partitions at a time, because the writer of each one first waits half a second, so
+    /// that any request still in flight from an earlier process can land.
     #[doc(hidden)]
     pub async fn save_partitions(&self, starts: Vec<(i32, i64)>) -> Result<u64, RescueError> {
         let saves = stream::iter(starts).map(|(index, from)| self.save_partition(index, from));
@@ -326,16 +330,19 @@ impl Rescue {
         pick: Picker<'_>,
     ) -> Result<u64, RescueError> {
         let logs = BySide::from_fn(|side| self.parts.log(side, partition));
-        // The source's records from the first foreign record on, once there is such a record.
+        // A foreign record is one that another program, not truemirror, wrote to the destination.
+        // Once one is found, this reads the source's records from that offset on.
         let mut originals = None;
-        // The same from a possibly misplaced batch on, for as long as the records match.
+        // A second reader of the source. It starts at a mirrored batch that may have landed before
+        // its correct offset, and is kept for as long as the destination's records match it.
         let mut misplaced = None;
         let mut batcher = Batcher::default();
         let mut writer = None;
         let mut records = 0_u64;
 
-        // Consumers have seen no record of an open transaction. Its records are saved, because
-        // nobody can commit them later.
+        // Above the last stable offset the log is read uncommitted. No consumer has seen the
+        // records of an open transaction, but they are saved too, because nobody can commit them
+        // after the repair.
         let from = from.max(bounds.destination_start);
         let decided = from..bounds.destination_stable;
         let undecided = from.max(bounds.destination_stable)..bounds.destination_end;
@@ -365,8 +372,9 @@ impl Rescue {
                     continue;
                 };
 
-                // After the first foreign record, mirrored records have other offsets than their
-                // originals. Such a record is skipped only if the source has the same one.
+                // A foreign record takes up an offset, so the mirrored records after it have other
+                // offsets than their originals. Such a record is skipped only if the source has one
+                // with the same content.
                 if !pair.is_copy() {
                     originals
                         .get_or_insert_with(|| originals_from(record.offset, &logs.source, bounds));
@@ -393,7 +401,8 @@ impl Rescue {
         Ok(records)
     }
 
-    /// Opens the writer for the first batch, so that there is no rescue topic without a record.
+    /// Writes a batch to the rescue topic. The writer is opened only with the first batch, so that
+    /// no empty rescue topic is created.
     async fn write(
         &self,
         writer: &mut Option<Writer>,
@@ -412,7 +421,7 @@ impl Rescue {
         writer.write(records).await
     }
 
-    /// A writer that continues after the records that an earlier attempt has saved.
+    /// Opens a writer that continues after the records that an earlier attempt has saved.
     async fn open_writer(
         &self,
         write_cluster: &Cluster,
@@ -457,7 +466,8 @@ impl Rescue {
             Err(error) => return Err(error.into()),
         }
 
-        // The response has no id, so the metadata must tell it.
+        // The topic existed already, or the CreateTopics response had no topic id. Get the id from
+        // the metadata.
         let topics = Topics::Named(vec![Arc::clone(name)]);
         Ok(write_cluster.refresh(topics).await?.topic_id(name))
     }

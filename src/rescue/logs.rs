@@ -1,5 +1,6 @@
-//! Opens a partition's log on both clusters and reads their start and end offsets, so that a rescue
-//! can find and save the records that only the destination has.
+//! Opens a partition's log on both clusters and reads their start and end offsets. A *rescue* uses
+//! them to find the records that only the destination has, and to save those before the
+//! destination's topic is truncated or deleted.
 
 use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
@@ -34,7 +35,7 @@ impl RescueParts {
 }
 
 impl Rescue {
-    /// Asks both leaders.
+    /// Asks the partition's leaders on both clusters for their start and end offsets.
     pub(super) async fn read_bounds(
         &self,
         partition: &TopicPartition,
@@ -50,8 +51,8 @@ impl Rescue {
         let kinds = [LogStart, LastStable, HighWatermark];
         let destination = LogEnds::new(&parts.destination, Lane::Compare, timeout, kinds);
 
-        // In this order, a record that is mirrored meanwhile cannot seem to be missing on the
-        // source.
+        // The destination is asked first. Otherwise a record that is mirrored between the two
+        // requests would lie beyond the source's end offset, and seem to be missing there.
         let at_destination = destination.of(partition).await;
         let at_source = if self.has_original {
             source.of(partition).await

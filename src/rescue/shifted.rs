@@ -1,7 +1,7 @@
-//! Recognises records that both logs have, but at different offsets. A mirrored record is shifted
-//! up if another producer's record got in before it, and down if an election misplaced it.
-//! The source has these records, so they need not be saved before a repair, and replaying them
-//! would create duplicates.
+//! Recognises records that the source and the destination both have, but at different offsets. A
+//! mirrored record is shifted up if another producer's record got in before it, and down if a
+//! leader election misplaced it. The source has these records, so they need not be saved before a
+//! repair truncates the destination. Sending them to the source later would create duplicates.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,11 @@ use truemirror_wire::records::Record;
 
 use super::ReadError;
 
-/// The records of the source from the beginning of a shift on. Shifted copies have the same order.
+/// Reads the source's records from the offset at which a shift begins. The shifted copies are in
+/// the same order, so each one is compared only with the next source record.
 pub(super) struct Originals {
     reader: VisibleReader,
-    /// The records that are read and not taken yet.
+    /// The records that have been fetched but not yet matched with a copy.
     buffered: VecDeque<Record>,
 }
 

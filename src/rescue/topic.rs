@@ -1,5 +1,6 @@
-//! Creates a *rescue topic*, in which records are saved before a repair removes them. It has
-//! unlimited retention and the largest `max.message.bytes` that the cluster allows.
+//! Creates a *rescue topic*, in which records are saved before a repair removes them from a
+//! diverged topic. It has unlimited retention and the largest `max.message.bytes` that the cluster
+//! allows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,9 @@ use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator, WantedTo
 use truemirror_kafka::admin::{AdminError, NewTopic};
 use truemirror_kafka::network::connection::Connection;
 
-/// With these configs no broker deletes a saved record. Timestamps must be create times: the
-/// appender takes a log append time in a response as the sign of a repeated batch.
+/// With these configs no broker deletes a saved record. Timestamps must be create times, because
+/// our writer (`LogAppender`) takes a log append time in a Produce response to mean that the broker
+/// had the batch already.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("message.timestamp.type", "CreateTime"),
@@ -54,8 +56,9 @@ impl RescueTopic<'_> {
         negotiator.new_topic(&self.wanted()).await.map(drop)
     }
 
-    /// A saved record is larger than it was in its topic: it has three more headers, and is not
-    /// compressed. So the topic gets the largest limit that the destination accepts.
+    /// Returns the topic to create. A saved record is larger than it was in its topic: it has three
+    /// more headers, and is not compressed. So the topic gets the largest `max.message.bytes` that
+    /// the cluster accepts.
     fn wanted(&self) -> WantedTopic {
         let limit = (MAX_MESSAGE_BYTES.into(), LARGEST_BATCH.to_string().into());
         let configs = CONFIGS.map(|(key, value)| (key.into(), value.into()));

@@ -1,6 +1,6 @@
 //! Appends records to one partition of a *rescue topic*, where they are saved before a repair
-//! removes them. Each record is written exactly once, even across crashes: the header of the last
-//! saved record tells where to continue.
+//! removes them from their original log. Each record is written exactly once, even across crashes:
+//! a header of the last saved record has its original offset, which tells where to continue.
 
 use std::time::Duration;
 
@@ -20,7 +20,8 @@ use super::{RescueError, RescueParts};
 /// Used instead of a mirror's name to derive the producer ID of a rescue partition.
 const PRODUCER_OWNER: &str = "\u{0}rescue";
 
-/// The time limit for one batch, with elections and lost responses.
+/// The time limit for writing one batch, including retries after leader elections and lost
+/// responses.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One partition of a rescue topic.
@@ -33,7 +34,7 @@ pub(super) struct Writer {
     wall_clock_ms: fn() -> i64,
     /// The end of the rescue partition.
     end_offset: i64,
-    /// The first offset of the rescued log that the rescue partition does not have yet.
+    /// The first offset of the original log that the rescue partition does not have yet.
     first_unsaved: i64,
     /// The last record of the rescue partition, as of the last time that it was read.
     last_saved: Option<Record>,
@@ -67,7 +68,7 @@ impl Writer {
         }
     }
 
-    /// The offset that the last record of the rescue partition had in the rescued log.
+    /// Returns the offset that the last record of the rescue partition had in the original log.
     pub(super) async fn last_saved_offset(&mut self) -> Result<Option<i64>, RescueError> {
         let settled = timeout(BATCH_TIMEOUT, self.settle()).await;
         settled.map_err(|_| self.timed_out())??;
@@ -79,9 +80,9 @@ impl Writer {
         Some(last.offset)
     }
 
-    /// `in_log` is the record that the rescued log now has at [`Writer::last_saved_offset`]. If it
-    /// is not the saved one, the log has been truncated since. Its offsets then hold other records,
-    /// and none of them counts as saved.
+    /// Checks that the saved records still match the original log. `in_log` is the record that this
+    /// log now has at [`Writer::last_saved_offset`]. If it is not the saved one, the log has been
+    /// truncated since. Its offsets then hold other records, and none of them counts as saved.
     pub(super) fn confirm_last_saved(&mut self, in_log: Option<&Record>) {
         let both_records = self.last_saved.as_ref().zip(in_log);
         let is_same = both_records.is_some_and(|(saved, in_log)| {
@@ -135,7 +136,8 @@ impl Writer {
                     self.first_unsaved = last_offset.saturating_add(1);
                     return Ok(());
                 }
-                // The next attempt first reads what the partition has, so no record is saved twice.
+                // The outcome of the write is unknown. The next attempt first reads what the
+                // partition has, so no record is saved twice.
                 Appended::Doubt => {}
                 Appended::Failed(source) => return Err(self.refused(source)),
                 Appended::Impossible(source) => {
@@ -148,12 +150,13 @@ impl Writer {
         }
     }
 
-    /// Makes the appender ready, and learns up to which offset the rescued log is saved.
+    /// Makes the appender ready to write, and learns up to which offset the original log is saved.
     async fn settle(&mut self) -> Result<(), RescueError> {
         loop {
             match self.appender.settle().await {
-                // A rescue partition has no original to compare with. Its last record tells how
-                // much has been saved.
+                // The appender asks for a comparison with the source's log, as it does for a
+                // mirrored partition. A rescue partition has no source, so just read its last
+                // record, which tells how much has been saved.
                 Standing::Compare { log_end_offset } => {
                     self.read_last(log_end_offset).await?;
                     self.appender.compared(Comparison::Equal);

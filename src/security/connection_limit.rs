@@ -33,8 +33,8 @@ struct Slot {
     evict: oneshot::Sender<ConnectionLimitError>,
 }
 
-/// Yields the limit that was reached, when a new connection has taken the slot. The owner must then
-/// close its connection.
+/// Yields the limit that was reached, when a new connection has taken the slot. Whoever holds this
+/// receiver must then close the evicted connection.
 type Eviction = oneshot::Receiver<ConnectionLimitError>;
 
 /// Why a connection is rejected or evicted.
@@ -61,7 +61,7 @@ impl ConnectionLimit {
         }
     }
 
-    /// Takes a permit for one connection from `address`. Dropping the `ConnectionPermit` frees it.
+    /// Takes a slot for one connection from `address`. Dropping the `ConnectionPermit` frees it.
     ///
     /// # Errors
     /// [`ConnectionLimitError`].
@@ -144,7 +144,7 @@ impl TakenSlots {
     }
 }
 
-/// The permit of one connection.
+/// One connection's slot within the limit. Dropping it frees the slot.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     id: u64,

@@ -62,7 +62,8 @@ pub(super) fn trusted(
         firsts.copied().map(certificate).collect()
     } else {
         let Pkcs12Archive { keys, certs, .. } = open_pkcs12(bytes, password)?;
-        // Only keytool marks certificates as trusted. A store without keys has no other purpose.
+        // Only keytool marks certificates as trusted. A store without keys can only be a trust
+        // store, so all its certificates are trusted even without that flag.
         let bags = certs.iter();
         let bags = bags.filter(|bag| keys.is_empty() || bag.trusted || bag.local_key_id.is_some());
         bags.map(|bag| certificate(bag.cert.as_der())).collect()
@@ -74,8 +75,8 @@ pub(super) fn trusted(
     Ok(certificates)
 }
 
-/// The only key of a store, with its certificates. If the store or the key has no password of its
-/// own, that of the other is tried.
+/// Returns the only key of a store, with its certificates. If only one of the two passwords is
+/// given, it is tried for both the store and the key.
 pub(super) fn identity(
     bytes: &[u8],
     password: Option<&str>,

@@ -34,7 +34,8 @@ pub struct TlsClient {
 }
 
 impl TlsClient {
-    /// `whose` names the connections in the log. Reads no file before the first connection.
+    /// Creates a client. `whose` names the other side in the log. Reads no file before the first
+    /// connection.
     pub fn new(whose: &str, tls: &ClientTls, on_read: CertificateCallback) -> Self {
         let files = client_files(tls);
         let shows_certificate = tls.identity.is_some();
@@ -68,7 +69,7 @@ impl TlsClient {
             .map_err(|error| TlsError::of(error, self.shows_certificate))
     }
 
-    /// Why the files cannot be used. Uses blocking file I/O.
+    /// Returns why the certificate files cannot be used, if they cannot. Uses blocking file I/O.
     #[doc(hidden)]
     pub fn fault(&self) -> Option<FileError> {
         self.config.read().err()
@@ -98,7 +99,7 @@ pub struct TlsServer {
 }
 
 impl TlsServer {
-    /// `whose` names the port in the log.
+    /// Creates a server. `whose` names the port in the log.
     ///
     /// # Errors
     /// If the files cannot be used now. If a later change breaks them, the previous certificates
@@ -154,7 +155,7 @@ pub enum UnusablePart {
 }
 
 impl UnusablePart {
-    /// Reads the files again, after a [`TlsError::Files`].
+    /// Finds out which part has caused a [`TlsError::Files`], by reading the files again.
     pub fn of(tls: &ClientTls) -> Self {
         let has_roots = match &tls.ca_file {
             Some(location) => roots_of(location).is_ok(),
@@ -375,7 +376,7 @@ mod tests {
         let said = client.config.read().unwrap_err().to_string();
         let cause = "cannot be opened: the password is wrong, or the store is damaged";
         assert_eq!(said, format!("{} {cause}", store.display()));
-        // The third is broken, so the second stays in use.
+        // The third store is unusable, so the second stays in use.
         for name in ["key.jks", "ec-384.p12", "trust.jceks"] {
             install(name, "secret");
             client.config.read().unwrap();

@@ -18,7 +18,7 @@ pub(super) struct Trusted {
     /// certificate is its own CA. Most of them are marked as CA certificates, which the usual check
     /// rejects from a server.
     pub(super) listed: Vec<CertificateDer<'static>>,
-    /// `verify_hostname = false`
+    /// True if the configuration has `verify_hostname = false`.
     pub(super) any_host: bool,
 }
 
@@ -83,7 +83,8 @@ fn has_only_common_name(certificate: &X509Certificate<'_>, host: &ServerName<'_>
     })
 }
 
-/// Accepts a listed certificate for the host names in it, while it is valid.
+/// Checks a certificate that `ca_file` itself contains: it must be within its validity period, and
+/// be for `host`.
 fn check_listed(
     certificate: &CertificateDer<'_>,
     host: &ServerName<'_>,
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listed_certificate_is_accepted_for_its_host_names_while_it_is_valid() {
+    fn a_certificate_in_ca_file_is_accepted_for_its_host_names_while_it_is_valid() {
         const BEFORE: u64 = 1_700_000_000;
         const WITHIN: u64 = 1_780_000_000;
         const AFTER: u64 = 1_900_000_000;

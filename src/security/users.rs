@@ -1,6 +1,7 @@
-//! Reads the users file: the users who may authenticate to truemirror's listener, and their roles.
-//! It is a TOML file with one table for each user, and holds SCRAM credentials instead of
-//! passwords. A client cannot find out which users exist.
+//! Reads the users file: the users who may authenticate to truemirror's listener (its port for
+//! operators and other truemirror processes), and their roles. It is a TOML file with one table for
+//! each user, and holds SCRAM credentials instead of passwords. A client cannot find out which
+//! users exist.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +20,8 @@ use super::watched::{FileError, Watched};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Another truemirror process: reads and writes states, and forwards operators' requests.
+    /// Another truemirror process: reads and writes the mirroring state of partitions, and forwards
+    /// operators' requests.
     Peer,
     /// May start, pause, resume, stop, recover and delete, and see everything.
     Operator,
@@ -57,17 +59,17 @@ impl Roles {
         observer: true,
     };
 
-    /// True if the client may read states.
+    /// True if the client may read the state of mirrors and their partitions.
     pub const fn may_look(self) -> bool {
         self.peer || self.operator || self.observer
     }
 
-    /// True if the client may change the desired states.
+    /// True if the client may send commands that change something, such as start or pause.
     pub const fn may_change(self) -> bool {
         self.peer || self.operator
     }
 
-    /// True if the client may write the states of partitions, as the owner of a partition does.
+    /// True if the client may write the state of a partition, as the process that mirrors it does.
     pub const fn may_write_states(self) -> bool {
         self.peer
     }

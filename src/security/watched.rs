@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_that_is_not_about_the_files_is_retried() {
+    fn a_failed_load_is_retried_even_if_the_files_have_not_changed() {
         let tries = std::sync::atomic::AtomicU32::new(0);
         let watched = Watched::new("a number", Vec::new(), move || {
             match tries.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_file_permissions_counts_as_a_change() {
+    fn a_change_of_file_permissions_is_detected_as_a_file_change() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");

@@ -107,7 +107,8 @@ pub(super) fn listed(names: impl Iterator<Item: AsRef<str> + Ord>) -> Option<Str
     (!names.is_empty()).then(|| abridged(&names, NAMED_TOPICS))
 }
 
-/// The value of `error`, both as a log field and as a metric label.
+/// Returns the name of an error code, for the log field and the metric label that are both called
+/// `error`.
 pub(super) fn error_label(code: ErrorCode) -> &'static str {
     code.mirror_name().unwrap_or("unknown")
 }

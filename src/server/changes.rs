@@ -87,8 +87,8 @@ impl MirrorService {
         topic_response(self.change(request, names, |_| false, change).await)
     }
 
-    /// True if another mirror, possibly a deleted one, has stopped the topic, and this mirror has
-    /// not started mirroring it.
+    /// True if another mirror, possibly a deleted one, has stopped mirroring the topic and made it
+    /// writable, and this mirror has not started mirroring it.
     pub(super) fn is_stopped_by_other_mirror(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let standing = self.states.model().topic_claims(mirror, topic).standing();
         matches!(standing, Standing::Refused(TopicBlocker::StoppedBy(_)))

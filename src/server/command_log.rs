@@ -37,10 +37,12 @@ pub(super) struct CommandLog {
 #[derive(Clone, Copy)]
 enum Step {
     Forwarded,
-    /// A dry run. The command line reports `--dry-run` itself when it ends, and a confirmation
-    /// prompt is followed by the real request.
+    /// A dry run. The command line sends one before a confirmation prompt, and the real request
+    /// after it is logged as the command. With `--dry-run`, the command line reports the command
+    /// separately when it ends.
     Preview,
     Retried,
+    /// The extra request of a failover with `--abandon-source`.
     AbandonSource,
 }
 
@@ -103,7 +105,9 @@ impl CommandLog {
             None
         };
 
-        // Log the client ID without the command name, because log filters match on that form.
+        // The command line appends the command's name to its client ID. Log the ID without that
+        // name, so that a log filter on the name matches only the one line that has the field
+        // `command`.
         let client_id = typed.map_or(client_id, |_| Some(COMMAND_CLIENT_ID));
         CallLine {
             site: self.site.clone(),
@@ -122,15 +126,16 @@ impl CommandLog {
         let is_retriable = outcome.code.is_some_and(ErrorCode::is_coordinator_error);
         line.outcome = outcome;
 
-        // Other programs may keep their connection open for a long time, so their lines are not
-        // delayed.
+        // Hold back the line of a retriable error until it is known whether the command line
+        // retries. Other programs may keep their connection open for a long time, so their lines
+        // are not held back.
         if is_retriable && line.client_id.as_deref() == Some(COMMAND_CLIENT_ID) {
             self.replace_last_attempt(Some(line));
         }
     }
 
-    /// Logs a command that its caller has reported. The process has seen no request for it, so the
-    /// line has a different message.
+    /// Logs a command that the caller has reported with a ReportCommand request. This process has
+    /// seen no change request for it, so the line has a different message.
     pub(super) fn report(&self, access: &Access, report: &ReportCommandRequest) {
         info!(
             command = shortened(&report.command, NAME_CHARS),

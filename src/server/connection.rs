@@ -211,7 +211,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
                 return end;
             }
 
-            // The time in which we do not read must not count against the peer.
+            // Reading pauses at the limits. That time must not count against the peer's deadline
+            // for completing a frame.
             let is_reading = end.is_none()
                 && in_flight < options.max_in_flight
                 && self.held_bytes < options.request_max_bytes;
@@ -357,7 +358,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
     }
 }
 
-/// Cancel safe: what was written is taken off the frame.
+/// Writes part of the first unsent frame, or flushes it once all is written. Cancel safe: what was
+/// written is taken off the frame.
 async fn write_front(
     write: &mut (impl AsyncWrite + Unpin),
     unsent: &mut VecDeque<SegmentedFrame>,

@@ -182,12 +182,14 @@ pub(super) struct ErrorLog {
     logged: Mutex<HashMap<Kind, Logged>>,
 }
 
-/// Errors of the same kind look identical in the log.
+/// The peer's address, the reason and the API key. Errors of the same kind look identical in the
+/// log.
 type Kind = (IpAddr, &'static str, Option<i16>);
 
 #[derive(Debug)]
 struct Logged {
     at: Instant,
+    /// The number of errors of this kind that were suppressed since then.
     untold: u64,
 }
 
@@ -276,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_remembered_errors_is_limited() {
+    fn the_number_of_error_kinds_remembered_for_log_throttling_is_limited() {
         let error_log = ErrorLog::new(Metrics::new("0").unwrap());
         let start = Instant::now();
         let logged = |now| {

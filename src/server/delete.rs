@@ -26,8 +26,9 @@ impl MirrorService {
         let shown = status.mirrors.iter().find(|shown| *shown.name == *mirror);
         let fence = describe_write_fence(shown, &model.topics(&mirror));
 
-        // Deleting the mirror drops its record of the write fence, so nothing would remove the
-        // fence later. But a source that is permanently gone must not prevent the deletion.
+        // Deleting the mirror drops the state record that tracks the write fence, so nothing would
+        // remove the fence later. But a source that is permanently gone must not prevent the
+        // deletion.
         let is_source_reachable = shown.is_some_and(|shown| shown.source.reachable);
         if is_source_reachable && let Some(fence) = &fence {
             let message = format!("the mirror cannot be deleted while {fence}");

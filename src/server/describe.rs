@@ -1,6 +1,9 @@
 //! Builds the response to DescribeClusterMirrors (KIP-1279), from which `truemirror describe` shows
 //! the state of every partition. It combines what the state topic records with the live status of
-//! the partitions that this process owns. It sends no requests.
+//! the partitions that this process *owns*, that is, mirrors itself. It sends no requests.
+//!
+//! A *stop* ends the mirroring of a topic and makes it writable, in a switch or failover. A *write
+//! fence* is an ACL that blocks the producers of a topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +33,8 @@ const RECREATED: &str = "the topic was deleted and created again on the source, 
                          destination still has the old records";
 const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
 
-/// The reason shown for a new source topic that a stop mirrors first.
+/// The reason shown for a new source topic that was not mirrored yet when a stop was requested, and
+/// is mirrored first.
 const ADDING: &str = "mirroring this new source topic before stopping it";
 
 type PartitionsByTopic = BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>>;
@@ -75,8 +79,8 @@ impl MirrorService {
         mirrors
     }
 
-    /// For each requested partition of a source topic: the highest leader epoch that a mirror from
-    /// the request's cluster has recorded, or -1.
+    /// Returns, for each requested partition of a source topic, the highest leader epoch that a
+    /// mirror from the request's cluster has recorded, or -1.
     pub(super) fn look_up_last_mirror_epochs(
         &self,
         request: &DescribeClusterMirrorsRequest,
@@ -126,7 +130,7 @@ impl MirrorService {
         results
     }
 
-    /// `status` is absent if this process does not run the mirror.
+    /// Describes one mirror. `status` is absent if this process does not run the mirror.
     fn describe_mirror(&self, name: Arc<str>, status: Option<&MirrorStatus>) -> DescribedMirror {
         let model = self.states.model();
         let last_rounds = model.last_rounds(&name);
@@ -182,7 +186,8 @@ impl MirrorService {
         }
     }
 
-    /// The partitions of a mirror that the state topic records, or that this process owns.
+    /// Describes the partitions of a mirror that the state topic records, or that this process
+    /// owns.
     fn describe_partitions(
         &self,
         mirror: &Arc<str>,
@@ -197,7 +202,7 @@ impl MirrorService {
             partitions.insert(key.partition, described);
         }
 
-        // For a partition that this process owns, its status is newer than its record.
+        // For a partition that this process owns, the live status is newer than the state record.
         for owned in status.iter().flat_map(|status| &status.partitions) {
             let key = TopicPartition::of(&owned.topic, owned.partition);
             let state_epoch = partitions.get(&key).map_or(-1, |known| known.state_epoch);
@@ -256,8 +261,9 @@ fn group_by_topic(
     topics
 }
 
-/// Shows partition 0, which every topic has, for each topic that a stop still works on and that has
-/// no recorded partition. Otherwise the topic would be missing, and the stop would look complete.
+/// Adds a placeholder for each topic whose stop is still in progress and that has no partition in
+/// the state topic. The placeholder is partition 0, which every topic has. Without it the topic
+/// would be missing, and the stop would look complete.
 fn add_stopping_topics(topics: &mut PartitionsByTopic, records: &BTreeMap<Arc<str>, TopicValue>) {
     for (topic, record) in records {
         let is_fenced =
@@ -279,8 +285,9 @@ fn add_stopping_topics(topics: &mut PartitionsByTopic, records: &BTreeMap<Arc<st
     }
 }
 
-/// A description of the write fence on a mirror's source. `status` is absent if the mirror is not
-/// configured, in which case its source is unknown.
+/// Describes the write fence on a mirror's source, if there is one. `status` is absent if the
+/// mirror is not configured. The source cannot be checked then, so the text relies on the state
+/// records.
 pub(super) fn describe_write_fence(
     status: Option<&MirrorStatus>,
     topics: &BTreeMap<Arc<str>, TopicValue>,
@@ -303,7 +310,7 @@ pub(super) fn describe_write_fence(
     })
 }
 
-/// A topic as the state topic records it, without partitions.
+/// Describes a topic from its state record, without partitions.
 fn describe_topic(record: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirrorTopic {
     let Some(record) = record else {
         return DescribedMirrorTopic {
@@ -315,7 +322,8 @@ fn describe_topic(record: Option<&TopicValue>, topic_name: Arc<str>) -> Describe
     let held_configs = record.restored_configs.iter();
     let late_writes = record.late_writes();
     let producers = late_writes.iter().flat_map(|writes| &writes.producers);
-    // While the topic is recreated, its rescue topic is still being written.
+    // While a repair is recreating the topic, it is still saving the old records to the rescue
+    // topic. So that topic is not shown yet.
     let rescue_topic = match record.recreating {
         Some(_) => None,
         None => record.rescue_topic.clone(),
@@ -347,7 +355,7 @@ fn describe_job(status: &JobStatus) -> DescribedMirrorJob {
     }
 }
 
-/// A partition as the state topic alone describes it.
+/// Describes a partition from the state topic alone.
 fn describe_recorded_partition(
     key: &MirrorPartition,
     value: &PartitionValue,
@@ -374,7 +382,7 @@ fn describe_recorded_partition(
     }
 }
 
-/// A partition that this process owns, with its current offsets and lag.
+/// Describes a partition that this process owns, with its current offsets and lag.
 fn describe_owned_partition(
     status: &PartitionStatus,
     state_epoch: i32,

@@ -41,8 +41,8 @@ pub(super) struct Dispatch<S> {
 
 macro_rules! calls {
     ($($method:ident $request:ident,)+) => {
-        /// All supported APIs, in key order. Ordinary Kafka clients need other APIs, so they see
-        /// immediately that this is not a broker.
+        /// Returns all supported APIs, in key order. Ordinary Kafka clients need other APIs, so
+        /// they see immediately that this is not a broker.
         fn offered_calls(has_login: bool) -> Vec<ApiVersion> {
             let mut offered = vec![
                 ApiVersion::of::<ApiVersionsRequest>(),
@@ -176,7 +176,8 @@ pub(super) fn answer_api_versions(
 }
 
 impl<S: Service> Dispatch<S> {
-    /// An authorization error if the connection's user may not make this request; otherwise `None`.
+    /// Returns a response with an authorization error if the connection's user may not make this
+    /// request; otherwise `None`.
     fn refusal<R: MirrorRequest<Response: MirrorResponse>>(
         &self,
         request: &R,

@@ -1,7 +1,7 @@
-//! The listener's entry points for moving topics to the destination: a failover (StopMirrorTopics),
-//! a switch, `--abandon-source`, and the query for failover results. A switch starts only if the
-//! mirror's *verdict*, its current readiness report, has no blocker. The verdict itself is computed
-//! elsewhere.
+//! Handles the requests that move topics to the destination: a failover (StopMirrorTopics), a
+//! planned switch, `--abandon-source`, and the query for failover results. A switch starts only if
+//! the mirror's *verdict*, its current readiness report, has no blocker. The verdict itself is
+//! computed elsewhere. The mirror's *coordinator* is the truemirror process that writes its state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +26,15 @@ use super::mirror_service::MirrorService;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MirrorService {
-    /// Handles StopMirrorTopics at the mirror's coordinator. A switch requested this way skips the
-    /// daemon's readiness check: only older versions of the command and other processes send it.
+    /// Handles StopMirrorTopics, which the mirror's coordinator decides. A switch requested this
+    /// way skips the readiness check. Only older versions of the command send one, and other
+    /// truemirror processes that forward a switch.
     pub(super) async fn stop_or_switch(
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
-        // The error is retriable, so the command waits until another process has taken over the
-        // work.
+        // This process knows that the stop could not complete now. The error is retriable, so the
+        // command waits until another process has taken over the work.
         if !request.dry_run
             && let Some(sources) = &self.sources
             && let Some(obstacle) = sources.blocked_stop(&request.mirror_name)
@@ -96,8 +97,9 @@ impl MirrorService {
             return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
         }
 
-        // The verdict ignores all blockers while a switch is running, so it must not start the next
-        // one.
+        // While a switch is running, the verdict ignores all blockers. If that switch ends right
+        // now, a real request would start a new one unchecked. So only a dry run is sent, which
+        // reports the running switch.
         let response = self
             .stop_or_switch(StopMirrorTopicsRequest {
                 mirror_name: Arc::clone(mirror),
@@ -122,8 +124,8 @@ impl MirrorService {
         })
     }
 
-    /// Forwards the switch to the coordinator. Only a process that has the mirror in its
-    /// configuration can compute the verdict.
+    /// Forwards the switch to the coordinator, because this process cannot check it. Only a process
+    /// that has the mirror in its configuration can compute the verdict.
     async fn switch_at_coordinator(
         &self,
         request: BeginSwitchRequest,
@@ -170,7 +172,8 @@ impl MirrorService {
     ) -> Result<DescribeStopsResponse, CallError> {
         self.check_mirror_exists(mirror)?;
 
-        // A stale view may still have the result of an earlier stop, with a lower loss.
+        // Catch up with the state topic first. Otherwise this process might report the result of an
+        // earlier failover, and understate the loss.
         if !self.states.read_to_end(READ_TIMEOUT).await {
             let message = "the process has not read the latest records of the state topic yet";
             return Err(CallError::new(

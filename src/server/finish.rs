@@ -1,6 +1,6 @@
-//! Handles the request of `truemirror finish`, which ends mirroring permanently. It checks for
-//! blockers and, if there are none, records the finish in the state topic. `sync::finishing` then
-//! winds the topics down.
+//! Handles the request of `truemirror finish`, which ends mirroring permanently, for example after
+//! a migration. It checks for blockers and, if there are none, marks the topics as finished in the
+//! state topic. `sync::finishing` then winds them down.
 
 use truemirror_domain::shard::Refusal;
 use truemirror_readiness::finish::FinishScope;

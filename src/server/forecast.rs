@@ -38,7 +38,7 @@ impl Forecasts {
         Self::new(|_| None)
     }
 
-    /// The forecasts of these mirrors. Leaves out mirrors that this process does not have.
+    /// Computes the forecasts of these mirrors. Leaves out mirrors that this process does not have.
     pub(super) async fn of(&self, mirrors: impl Iterator<Item = &Arc<str>>) -> Vec<MirrorForecast> {
         let pending = mirrors.filter_map(|mirror| {
             let forecast = (self.0)(mirror)?;
@@ -54,9 +54,9 @@ fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecas
         Err(reason) => (Vec::new(), Some(reason.into())),
     };
 
-    // The response cannot express an unknown upper bound, and a command would not notice that the
-    // entry of a new partition is missing. So send no entries at all, which every version treats as
-    // an unknown loss.
+    // If one partition's loss has no upper bound, the response cannot express that. Omitting only
+    // its entry would not do, because the command would not notice the gap if the partition is new.
+    // So send no entries at all, which every version of the command treats as an unknown loss.
     let losses = forecast.partitions.into_iter();
     let partitions: Option<Vec<_>> = losses
         .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_without_an_upper_bound_leaves_the_whole_loss_unknown() {
+    fn the_forecast_loss_is_unknown_if_one_partition_has_no_upper_bound() {
         for (second, expected) in [(Count::up_to(5), vec![3, 5]), (Count::UNKNOWN, vec![])] {
             let partitions = (0..).zip([Count::exactly(3), second]);
             let partitions = partitions.map(|(index, records)| {

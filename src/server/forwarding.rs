@@ -20,8 +20,8 @@ use super::mirror_service::MirrorService;
 /// The validation offset of a request that another process has forwarded without checking it.
 const FORWARDED: i64 = i64::MAX;
 
-/// The offset at which the sender checked the request. An operator gives none, which means the
-/// current state.
+/// Returns the state topic offset at which the sender checked the request. `None` for an operator's
+/// request, even a forwarded one, which applies to the current state.
 pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
     Some(request.validation_offset()).filter(|seen| (0..FORWARDED).contains(seen))
 }
@@ -68,9 +68,10 @@ for_mirror! {
 }
 
 impl MirrorService {
-    /// Forwards the request if another process coordinates the mirror, and returns its response. A
-    /// request with an offset is not forwarded: either it was forwarded before, or its sender has
-    /// checked it against the state up to this offset.
+    /// Forwards the request if another process coordinates the mirror, and returns its response.
+    /// Returns `None` if this process must handle it. A request with a validation offset is not
+    /// forwarded: either it was forwarded before, or its sender has checked it against the state up
+    /// to this offset.
     pub(super) async fn forward<R: ForMirror>(&self, request: &R) -> Option<R::Response>
     where
         R::Response: MirrorResponse,

@@ -71,7 +71,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.buffer.len()
     }
 
-    /// Restarts the clock of an incomplete frame, because we did not read meanwhile.
+    /// Restarts the timeout of an incomplete frame. Call it when reading resumes after we paused
+    /// it, since the delay was not the peer's fault.
     pub(super) fn restart_clock(&mut self) {
         self.begun = self.begun.map(|_| Instant::now());
     }

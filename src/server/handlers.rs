@@ -32,7 +32,7 @@ use super::describe::desired_state_of_mirror;
 use super::mirror_service::MirrorService;
 use super::service::Service;
 
-/// True if a record may contain these names, and a partition may have this index.
+/// True if these names fit into a state record, and the partition index is not negative.
 fn is_valid(mirror: &str, topic: &str, index: i32) -> bool {
     let valid = |name: &str| (1..=249).contains(&name.len());
     valid(mirror) && valid(topic) && index >= 0
@@ -236,7 +236,8 @@ impl Service for MirrorService {
             }
         }
 
-        // One preview at a time, because a preview reads both logs.
+        // Preview the records that a command would remove. The previews run one at a time, because
+        // each reads the logs of both clusters.
         let mut removals = Vec::new();
         for query in request.removal_queries {
             if let Some(sources) = &self.sources

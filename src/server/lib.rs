@@ -120,7 +120,8 @@ pub async fn serve<S: Service>(
     serve_port(listener, None, service, metrics, options, security, stop).await;
 }
 
-/// Like [`serve`], for any kind of `Listener`. Each command is logged with the `site`.
+/// Like [`serve`], for any kind of `Listener`. Each command is logged with `site`, the name of the
+/// cluster alongside which this process runs.
 pub async fn serve_port<S: Service>(
     mut listener: Listener,
     site: Option<Arc<str>>,
@@ -267,7 +268,7 @@ async fn accept_connection<S: Service>(
 /// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long the requests in progress may take after the stop.
+/// How long the requests in progress may take once the listener is shutting down.
 const DRAIN: Duration = Duration::from_secs(2);
 
 /// Counts a connection in the metric of open connections, until it is dropped.

@@ -1,6 +1,9 @@
-//! `MirrorService`, the state that the listener's request handlers share, and `Sources`, the trait
-//! through which they reach the running mirrors and their clusters. The handlers themselves are in
-//! the sibling modules.
+//! `MirrorService`, the state that the request handlers of truemirror's listener share, and
+//! `Sources`, the trait through which they reach the running mirrors and their clusters. The
+//! handlers themselves are in the sibling modules.
+//!
+//! A *stop* ends the mirroring of topics and makes them writable at the destination. It is part of
+//! both a failover and a *switch*, the planned move of clients to the destination.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,32 +28,33 @@ use super::forecast::Forecasts;
 
 /// What the handlers can ask of the mirrors that run in this process.
 pub trait Sources: Send + Sync {
-    /// The readiness reports (verdicts) of the mirrors, as JSON.
+    /// Returns the mirrors' readiness reports, which `status` shows, as JSON.
     fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>>;
 
-    /// The topics and groups of these mirrors, or of all mirrors, as JSON.
+    /// Returns the topics and consumer groups of these mirrors, or of all mirrors, as JSON.
     fn applications(&self, mirrors: Vec<Arc<str>>) -> BoxFuture<'static, Vec<u8>>;
 
-    /// Whether the topics in `scope` can be finished; `None` if this process does not have the
-    /// mirror.
+    /// Reports whether `truemirror finish` may permanently end the mirroring of the topics in
+    /// `scope`; `None` if this process does not have the mirror.
     fn finish_report(
         &self,
         mirror: &str,
         scope: FinishScope,
     ) -> Option<BoxFuture<'static, FinishReport>>;
 
-    /// Those of `topics` whose end offsets on the old cluster `finish` cannot read now; `None` if
-    /// this process does not have the mirror.
+    /// Returns those of `topics` whose end offsets on the previously active cluster cannot be read
+    /// now, which `truemirror finish` needs to do; `None` if this process does not have the mirror.
     fn unread_for_finish(
         &self,
         mirror: &str,
         topics: BTreeSet<Arc<str>>,
     ) -> Option<BoxFuture<'static, Vec<Arc<str>>>>;
 
-    /// The readiness reports for a switch of this mirror.
+    /// Returns the readiness reports that decide whether a switch of this mirror may start.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
 
-    /// What the owners of a mirror's partitions know, such as how far behind each one is.
+    /// Returns what only the process that mirrors a partition knows, such as how far its copy lags,
+    /// for the partitions of a mirror.
     fn describe_copies(
         &self,
         request: DescribeCopiesRequest,
@@ -60,10 +64,11 @@ pub trait Sources: Send + Sync {
     /// Takes at most a second; `None` if this process does not have the mirror.
     fn signs(&self, mirror: &str) -> Option<BoxFuture<'static, Signs>>;
 
-    /// Why a stop of the mirror could not complete now.
+    /// Returns why a stop of the mirror could not complete now, or `None` if nothing blocks it.
     fn blocked_stop(&self, mirror: &str) -> Option<String>;
 
-    /// Why this process cannot forward a command for the mirror.
+    /// Returns why this process cannot forward a command for the mirror to the process that writes
+    /// its state, or `None` if it can.
     fn blocked_command(&self, mirror: &str) -> Option<String>;
 
     /// Says which topics a mirror selects; `None` if this process does not have the mirror.
@@ -73,23 +78,24 @@ pub trait Sources: Send + Sync {
     /// the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
 
-    /// Copies the configs of these topics a last time, within seconds.
+    /// Copies the configs of these topics from the source one last time before a stop, within
+    /// seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
 
-    /// Removes the write fences that the opposite mirror of a pair may have left on these topics of
-    /// the destination.
+    /// Removes the ACLs that block producers (write fences) from these topics of the destination.
+    /// The mirror in the opposite direction may have left them there.
     fn lift_left_fences(
         &self,
         mirror: &str,
         topics: Vec<Arc<str>>,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Forecasts a stop that raises the leader epochs; `None` if this process does not have the
-    /// mirror.
+    /// Forecasts a stop that also raises the leader epochs of the destination's partitions; `None`
+    /// if this process does not have the mirror.
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>>;
 
-    /// Completes the result of a switch's dry run, within seconds; `None` if this process does not
-    /// have the mirror.
+    /// Adds the results of checking the clusters to the result of a switch's dry run, within
+    /// seconds; `None` if this process does not have the mirror.
     fn check_switch(
         &self,
         mirror: &str,
@@ -97,9 +103,9 @@ pub trait Sources: Send + Sync {
         result: SwitchResult,
     ) -> Option<BoxFuture<'static, SwitchResult>>;
 
-    /// Repeats a switch whose topics have already moved: syncs the offsets of groups that move
-    /// later, within seconds, and returns the warnings. `None` if this process does not have the
-    /// mirror.
+    /// Handles a repeated switch command whose topics have already moved. It syncs the offsets of
+    /// the consumer groups that are moving only now, within seconds, and returns the warnings.
+    /// `None` if this process does not have the mirror.
     fn repeat_switch(
         &self,
         mirror: &str,
@@ -125,10 +131,10 @@ pub struct ConfiguredMirror {
 /// Returns the mirrors that are currently in this process's configuration file.
 pub type MirrorsSource = Arc<dyn Fn() -> Vec<ConfiguredMirror> + Send + Sync>;
 
-/// The status of this process.
+/// Returns the status of this process.
 pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 
-/// The other processes of the destination, and this one.
+/// Returns all truemirror processes that write to this destination, including this one.
 pub type MembersSource = Arc<dyn Fn() -> Vec<MirrorMember> + Send + Sync>;
 
 /// Handles the mirror requests in this process. Cheap to clone.
@@ -138,6 +144,7 @@ pub struct MirrorService {
     pub(super) mirrors: MirrorsSource,
     pub(super) status: StatusSource,
     pub(super) members: MembersSource,
+    /// The name of this truemirror process.
     pub(super) sidecar: Arc<str>,
     pub(super) group_id: Option<Arc<str>>,
     pub(super) forecasts: Forecasts,
@@ -183,13 +190,15 @@ impl MirrorService {
         }
     }
 
-    /// Sets the group ID of this process, which DescribeClusterMirrors reports.
+    /// Sets the ID of the Kafka group in which the truemirror processes share their work.
+    /// DescribeClusterMirrors reports it.
     pub fn in_group(self, group_id: &str) -> Self {
         let group_id = Some(group_id.into());
         Self { group_id, ..self }
     }
 
-    /// `None` if the mirror is not in this process's configuration file.
+    /// Returns the mirror's topic selector; `None` if the mirror is not in this process's
+    /// configuration file.
     pub(super) fn selector(&self, mirror: &str) -> Option<TopicSelector> {
         let configured = self.configured(mirror)?;
         let running = self

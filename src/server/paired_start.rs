@@ -14,8 +14,8 @@ use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
 
 impl MirrorService {
-    /// The topics that the mirror selects but has not recorded, because the opposite mirror has
-    /// them or an operator must choose their direction.
+    /// Returns the topics that match this mirror's filter but that it has no state record for,
+    /// because the opposite mirror has their turn or an operator must choose their direction.
     pub(super) fn topics_left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.records().their_topics().into_keys().collect();
         for (name, planned) in pairing.plan().topics {
@@ -99,8 +99,9 @@ impl MirrorService {
             return Ok(free);
         }
 
-        // A typo must not leave a state record behind. So an unknown topic is accepted without one,
-        // and is mirrored as soon as it exists on the source.
+        // A mistyped topic name must not leave a state record behind. So a topic that is neither on
+        // the source nor in the state topic is accepted without writing one, and is mirrored as
+        // soon as it exists on the source.
         let at_source = pairing
             .existing_at_source(free.clone())
             .await
@@ -113,8 +114,9 @@ impl MirrorService {
             .take_turns(pairing, known.clone(), StartedBy::Operator)
             .await?;
 
-        // The mirror may have started the topic automatically in the meantime, so a dry run checks
-        // which mirror has it.
+        // `take_turns` alone does not tell the outcome, because the mirror may have started a topic
+        // automatically in the meantime. So a dry run of the start checks whether this mirror has
+        // the turn now.
         let responses = self
             .states
             .start_within_turn(mirror, known.clone(), None, true)

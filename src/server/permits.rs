@@ -29,8 +29,8 @@ impl MirrorService {
         let needs_permits = self.states.pairing(mirror).is_some() || model.has_moved_topics(mirror);
         let mut topics = request.described_topics.clone();
         if !needs_permits {
-            // A single topic can need approval too, for example after a switch in the other
-            // direction.
+            // This mirror's repairs need no approval in general, but an individual topic's can, for
+            // example after a switch in the other direction. Report only such topics.
             let waiting = model.waiting_repairs(mirror);
             let recreated = model.unmirrored_for(mirror, UnmirroredCause::Recreated);
             topics.retain(|topic| waiting.contains_key(topic) || recreated.contains(topic));
@@ -46,7 +46,8 @@ impl MirrorService {
         })
     }
 
-    /// Stores the permits at the coordinator of the mirror. A request is forwarded only once.
+    /// Stores the permits in the state topic. If another process writes the mirror's state, the
+    /// request is forwarded to it, but only once.
     async fn store_permits(&self, request: &PermitRepairsRequest) -> Result<(), CallError> {
         let mirror = &request.mirror_name;
         let forwarded = PermitRepairsRequest {

@@ -1,7 +1,8 @@
-//! Handles `truemirror recover`, which retries FAILED partitions and acknowledges the findings for
-//! which `status` says that action is needed. For a mirror without a pair, it also restarts a
-//! repair that is waiting for an operator. The approval to remove records is separate, and handled
-//! in `permits`.
+//! Handles `truemirror recover`, which retries FAILED partitions and acknowledges *findings*:
+//! problems that `status` reports until an operator has dealt with them. For a mirror without a
+//! pair (a mirror in the opposite direction), it also restarts a *repair* that is waiting for an
+//! operator. A repair removes the records that only a diverged destination topic has. Approving
+//! that removal is a separate request, handled in `permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,8 +36,8 @@ impl MirrorService {
         self.check_mirror_exists(&mirror)?;
         let model = self.states.model();
 
-        // The record of a stop may be a topic's only state record, so catch up with the state topic
-        // before calling a topic unknown.
+        // A topic may have got its first state record only just now, when a failover stopped its
+        // mirroring. So catch up with the state topic before calling a topic unknown.
         let mut names = request.topics.iter().map(|topic| &topic.topic_name);
         let is_unseen = |name| model.topic(&mirror, name).is_none() && !is_rescue_topic(name);
         if names.any(is_unseen)
@@ -81,7 +82,8 @@ impl MirrorService {
                 || failed.iter().any(|(key, _)| key.partition.topic == name);
             let outcome = match model.unmirrored_cause(&mirror, &name) {
                 _ if remarks.contains_key(&name) => Ok(()),
-                // The permit that came with this command approves the replacement of the copy.
+                // The source topic was recreated. The command has sent the approval to replace the
+                // old copy in a separate request.
                 Some(UnmirroredCause::Recreated) => Ok(()),
                 Some(UnmirroredCause::Deleted | UnmirroredCause::Deselected) => {
                     Err(CallError::new(
@@ -97,8 +99,8 @@ impl MirrorService {
         }
         failed.retain(|(key, _)| outcomes.contains_key(&key.partition.topic));
 
-        // For a topic without a partition to retry, the response says what the request
-        // acknowledges.
+        // For a topic without a partition to retry, the response says what kind of finding was
+        // acknowledged.
         let with_findings: BTreeSet<_> = remarks.keys().cloned().collect();
         for (key, _) in &failed {
             remarks.remove(&key.partition.topic);
@@ -114,8 +116,9 @@ impl MirrorService {
                 .map(|(key, _)| Arc::clone(&key.partition.topic))
                 .collect();
 
-            // A forwarded request applies to all its topics, because its sender may have a newer
-            // view of the state topic than the coordinator.
+            // Select the topics to acknowledge. For a forwarded request that is all of its topics,
+            // because the process that forwarded it may have seen findings that this one has not
+            // read from the state topic yet.
             let mut to_acknowledge: Vec<Arc<str>> = outcomes.keys().cloned().collect();
             to_acknowledge.retain(|topic| {
                 request.forwarded || with_findings.contains(topic) || given_up.contains(topic)
@@ -152,9 +155,13 @@ impl MirrorService {
         Ok(results.collect())
     }
 
-    /// What an operator still has to acknowledge for the topic: writes to the source after the
-    /// stop, a rescue topic, a write fence that somebody removed, an incomplete copy, records that
-    /// a stop left behind, configs that it could not restore, or records that have expired since.
+    /// Returns what an operator still has to acknowledge for the topic, if anything:
+    /// - writes to the source after mirroring was stopped
+    /// - a rescue topic, which holds the records that a repair removed
+    /// - the removal of the ACLs that block producers on the standby
+    /// - an incomplete copy, or records that a failover left on the source
+    /// - configs that could not be restored when the topic became writable
+    /// - records that expired before they were mirrored or saved to a rescue topic
     fn pending_acknowledgement(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicRemark> {
         let model = self.states.model();
         let record = model.topic(mirror, topic);
@@ -184,7 +191,8 @@ impl MirrorService {
             .then_some(TopicRemark::AcknowledgesFinding)
     }
 
-    /// Those of `topics` that `finish` rejects because it cannot read their end offsets.
+    /// Returns those of `topics` that `truemirror finish` rejects because it cannot read their end
+    /// offsets on the previously active cluster.
     async fn unread_ends(
         &self,
         mirror: &Arc<str>,
@@ -201,8 +209,10 @@ impl MirrorService {
         }
     }
 
-    /// At the mirror's coordinator: acknowledges the findings of `topics`, allows the repairs that
-    /// were `given_up`, and accepts the `unread` end offsets. A request is forwarded only once.
+    /// Records three things in the state topic: the findings of `topics` are acknowledged, the
+    /// repairs of `given_up` may be tried again, and `truemirror finish` may go ahead without the
+    /// end offsets of `unread`. If another process writes the mirror's state, the request is
+    /// forwarded to it, but only once.
     async fn acknowledge(
         &self,
         mirror: &Arc<str>,
@@ -239,9 +249,10 @@ impl MirrorService {
         Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }
 
-    /// Writes the states that retry the partitions, and returns the topics for which this failed.
-    /// The operator's fix may give a partition a new failure reason at the same moment, such as
-    /// "the destination topic was deleted". The write is then repeated for the new state.
+    /// Writes the states that retry the partitions, and returns the topics for which this failed. A
+    /// write is rejected if the partition's state has changed since it was read. That happens if
+    /// the operator's fix causes a new failure reason, such as "the destination topic was deleted".
+    /// The write is then repeated for the new state.
     async fn recover_partitions(
         &self,
         mirror: &Arc<str>,
@@ -287,7 +298,7 @@ fn is_recoverable(value: &PartitionValue) -> bool {
     value.state == PartitionState::Failed || !value.doubts.is_empty()
 }
 
-/// The write that retries a FAILED partition and acknowledges its data loss warnings.
+/// Builds the state change that retries a FAILED partition and clears its data loss warnings.
 fn recovery(value: &PartitionValue) -> PartitionWrite {
     let failed = value.state == PartitionState::Failed;
 

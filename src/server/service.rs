@@ -66,17 +66,19 @@ services! {
         stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse;
         /// Lists the mirrors.
         list_cluster_mirrors: ListClusterMirrorsRequest => ListClusterMirrorsResponse;
-        /// Describes the partitions that this process owns, and lists the other processes.
+        /// Describes the partitions that this process mirrors, and lists the other processes.
         describe_cluster_mirrors: DescribeClusterMirrorsRequest => DescribeClusterMirrorsResponse;
-        /// Reads the states of partitions whose coordinator this process is.
+        /// Reads the states of partitions. This process must be the one that writes their part of
+        /// the state topic.
         read_mirror_states: ReadMirrorStatesRequest => ReadMirrorStatesResponse;
-        /// Writes states of partitions whose coordinator this process is.
+        /// Writes the states of partitions. This process must be the one that writes their part of
+        /// the state topic.
         write_mirror_states: WriteMirrorStatesRequest => WriteMirrorStatesResponse;
         /// Pauses the mirroring of topics.
         pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;
         /// Resumes the mirroring of paused topics.
         resume_mirror_topics: ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse;
-        /// Forgets a mirror whose topics are all stopped.
+        /// Deletes a mirror, once it has stopped mirroring all its topics.
         delete_cluster_mirror: DeleteClusterMirrorRequest => DeleteClusterMirrorResponse;
         /// Retries FAILED partitions now, even partitions without a planned retry.
         recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;

@@ -1,6 +1,8 @@
-//! Handles `truemirror start`, which starts mirroring stopped or new topics. It resolves the
-//! request's names and patterns, checks that the mirror may take each topic, and passes the change
-//! to the mirror's coordinator. `paired_start` has the additional steps for a pair of mirrors.
+//! Handles `truemirror start`, which starts mirroring new topics or *stopped* ones, whose mirroring
+//! was ended to make them writable. It resolves the request's names and patterns, checks that the
+//! mirror may take each topic, and passes the change to the process that writes the mirror's state.
+//! `paired_start` has the additional steps for a *pair*: two mirrors in opposite directions. A
+//! topic is *finished* if `truemirror finish` has ended its mirroring permanently.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,8 +35,8 @@ impl MirrorService {
         }
         let patterns = parse_patterns(&request.include_patterns)?;
 
-        // A pattern can match the recorded topics, and also unrecorded topics that are waiting for
-        // a start.
+        // A pattern can match the topics that have a state record of this mirror, and also those
+        // without one that are not mirrored until an operator starts them.
         let model = self.states.model();
         let mut topics: BTreeSet<Arc<str>> = model.topics(&mirror).into_keys().collect();
         topics.extend(self.left_to_clients(&mirror));
@@ -57,13 +59,13 @@ impl MirrorService {
             return Err(Refusal::NotBegun.into());
         }
 
-        // The mirror may have recorded another stopped topic a moment ago. If the start missed it,
-        // it would stay stopped unnoticed.
+        // Our view of the state topic may lack a stopped topic that was recorded a moment ago.
+        // `is_missed` detects that, because such a topic would otherwise stay stopped unnoticed.
         let selected = topics.clone();
         let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
 
-        // The start may erase the last evidence that applications have used the destination, so
-        // record that first.
+        // Starting may erase the last state records which show that applications have used the
+        // destination. So first store that fact separately.
         if pairing.is_none() && !request.dry_run && model.has_moved_topics(&mirror) {
             self.states.note_taken_back(&mirror).await?;
         }
@@ -118,7 +120,8 @@ impl MirrorService {
         Ok(())
     }
 
-    /// Starts topics of a mirror that has no pair. The `resumed` ones were finished until now.
+    /// Starts topics of a mirror that has no pair. `resumed` are those of them that were finished
+    /// until this request.
     async fn start_unpaired(
         &self,
         request: &StartMirrorTopicsRequest,
@@ -147,8 +150,8 @@ impl MirrorService {
             return Ok(results);
         }
 
-        // An earlier stop, by this mirror or another, made these topics writable for clients. The
-        // start assigns them to this mirror.
+        // An earlier stop, by this mirror or another, made these topics writable for clients, so
+        // the mirror does not pick them up automatically. Assign them to it explicitly.
         for topic in topics_of_deleted_mirror {
             let is_started = results
                 .iter()
@@ -160,8 +163,8 @@ impl MirrorService {
         Ok(results)
     }
 
-    /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The
-    /// mirror has no record of them.
+    /// Returns the stopped topics that match the mirror's filter but have no state record of this
+    /// mirror. Clients may be using them, so they are not mirrored until a `start`.
     fn left_to_clients(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let model = self.states.model();
         let status = (self.status)();
@@ -183,8 +186,8 @@ impl MirrorService {
         topics
     }
 
-    /// The new topics among `topics` that the mirror does not start automatically, because all of
-    /// its topics are stopped.
+    /// Returns the new topics among `topics` that the mirror does not start automatically, because
+    /// all of its existing topics are stopped.
     async fn held_back_topics(
         &self,
         mirror: &Arc<str>,
@@ -202,7 +205,8 @@ impl MirrorService {
                 && !self.is_stopped_by_other_mirror(mirror, topic)
         });
 
-        // A typo must not leave a state record behind.
+        // A mistyped topic name must not leave a state record behind, so keep only the topics that
+        // exist on the source.
         if let Some(first) = new.first()
             && let Some(sources) = &self.sources
             && let Some(listing) = sources.list(mirror)
@@ -252,7 +256,8 @@ impl MirrorService {
         match self.states.model().topic_claims(mirror, topic).standing() {
             Standing::Refused(TopicBlocker::CopiedBy(other) | TopicBlocker::Loop(other))
             | Standing::HandedOver(other) => Err(Refusal::OtherMirror(other).into()),
-            // A start is the operator's decision to take a stopped topic from its clients.
+            // Clients may be using a topic that another mirror has stopped, but with `start` the
+            // operator has decided to mirror it anyway.
             Standing::Refused(TopicBlocker::StoppedBy(_)) | Standing::New | Standing::Recorded => {
                 Ok(())
             }

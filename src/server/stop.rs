@@ -1,7 +1,8 @@
-//! Handles a stop (a failover), which ends mirroring so that topics become writable on the
-//! destination. If the source is still up, it is listed first, so that the stop also mirrors the
-//! *additions*: topics and partitions created since the last metadata refresh.
-//! `domain::failover::additions` and `domain::shard` make the decisions.
+//! Handles a *stop* (a failover), which ends mirroring so that topics become writable on the
+//! destination. If the source is still up, its topics are listed first, so that the stop also
+//! mirrors the *additions*: topics and partitions created since the last metadata refresh.
+//! `domain::failover::additions` and `domain::shard` make the decisions. A *pair* is two mirrors in
+//! opposite directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +43,9 @@ fn destination_unlisted(destination: &str) -> CallError {
 }
 
 impl MirrorService {
-    /// Stops the recorded topics first, so that an unreachable source delays only the others.
+    /// Stops topics in two steps: first those that have a state record, and then the rest. Only the
+    /// second step has to wait for the source's topic list, so an unreachable source does not delay
+    /// the first.
     pub(super) async fn stop(
         &self,
         request: StopMirrorTopicsRequest,
@@ -63,8 +66,8 @@ impl MirrorService {
             .map(|topic| Arc::clone(&topic.topic_name))
             .collect();
 
-        // The copy of a deleted or deselected topic becomes active only if it is named explicitly,
-        // not by a pattern.
+        // If a topic was deleted on the source or no longer matches the mirror's filter, its copy
+        // becomes writable only if the request names it explicitly, not through a pattern.
         let mut kept = model.unmirrored(mirror);
         kept.retain(|_, note| {
             matches!(
@@ -83,8 +86,10 @@ impl MirrorService {
             named.contains(name) || (patterns.matches(name) && !kept.contains_key(name))
         };
 
-        // A topic with only a first claim has no copy yet, so it counts as unrecorded. The stop
-        // withdraws the claim, and adds the topic if the source has it.
+        // `Claim::First` means that the state record only announces that the mirror intends to
+        // start the topic. There is no copy yet, so treat it as a topic without a state record. The
+        // stop withdraws the announcement, and mirrors the topic as an addition if the source has
+        // it.
         let mut records = model.all_topics(mirror);
         records.retain(|_, topic| topic.claim != Some(Claim::First));
         let recorded: BTreeSet<_> = records
@@ -93,7 +98,7 @@ impl MirrorService {
             .cloned()
             .collect();
 
-        // Waits only briefly for the source here. The second half of the stop awaits the listing.
+        // Wait only briefly for the source's topic list here. The second step waits for it in full.
         let listing = self
             .sources
             .as_ref()
@@ -109,8 +114,8 @@ impl MirrorService {
         let additions = self.additions_of(&request, &recorded, listed_so_far);
 
         let pairing = self.states.pairing(mirror);
-        // A command that matches no topic fails, so it must not change the direction of topics that
-        // are created later.
+        // In a pair, a failover of all topics also sets the direction of topics that are created
+        // later. A command that matches no topic fails, so it must not do that.
         let command = pairing.as_ref().map(|pairing| Command {
             is_for_all: is_for_all(&request.patterns) && !recorded.is_empty(),
             ..pairing.command(PromotionCause::Failover, None)
@@ -120,7 +125,7 @@ impl MirrorService {
             .stop_topics(&request, additions, command, listed_so_far)
             .await?;
 
-        // The second half stops the requested topics that have no record.
+        // The second step stops the requested topics that have no state record.
         let mut unrecorded: BTreeMap<_, _> =
             named.iter().map(|name| (Arc::clone(name), None)).collect();
         let begun = self
@@ -187,8 +192,8 @@ impl MirrorService {
         Ok(stop_results(&request, outcomes, &records))
     }
 
-    /// What the stop must still copy for each of these topics, because the source has added it
-    /// since the last refresh.
+    /// Returns, for each of these topics, what the stop must still copy because the source has
+    /// added it since the last metadata refresh.
     fn additions_of(
         &self,
         request: &StopMirrorTopicsRequest,
@@ -224,7 +229,8 @@ impl MirrorService {
         additions
     }
 
-    /// Removes the write fences that an earlier switch has left on the stopped topics.
+    /// Removes the ACLs that block producers (write fences) from the stopped topics, where an
+    /// earlier switch has left them.
     async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), CallError> {
         let Some(sources) = &self.sources else {
             return Ok(());
@@ -236,9 +242,9 @@ impl MirrorService {
         lifted.map_err(|error| CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, error))
     }
 
-    /// The topics that have partition states but no topic record yet, unless the mirror has
-    /// rejected them. An existing destination topic gets its record only after both logs were found
-    /// to be equal.
+    /// Returns the topics that have partition states but no state record for the topic yet, unless
+    /// the mirror has rejected them. This happens if the destination topic already existed, because
+    /// it gets its state record only after both logs were found to be equal.
     fn begun_without_record(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let model = self.states.model();
         let partitions = model.partitions_of(mirror).into_keys();
@@ -257,7 +263,8 @@ impl MirrorService {
         topics
     }
 
-    /// Passes the stop of these topics to the coordinator.
+    /// Passes the stop of these topics to the code that decides on the mirror's state and writes
+    /// it.
     async fn stop_topics(
         &self,
         request: &StopMirrorTopicsRequest,
@@ -292,8 +299,8 @@ impl MirrorService {
     }
 }
 
-/// The result of each topic, which also tells whether its leader epochs will be raised. `records`
-/// are the topics as they were before the stop.
+/// Builds the result of each topic, which also tells whether its leader epochs will be raised.
+/// `records` are the topics' state records from before the stop.
 fn stop_results(
     request: &StopMirrorTopicsRequest,
     outcomes: Outcomes,

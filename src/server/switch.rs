@@ -1,7 +1,7 @@
-//! Handles the request for a switch, the planned move of topics to the destination. It records the
-//! switch in the state topic, or only checks it for a dry run; `failover::switch` then runs it. In
-//! a pair of mirrors, it first checks that this mirror has the *turn*, that is, it is the one that
-//! currently mirrors the topics.
+//! Handles the request for a *switch*, the planned move of topics to the destination. It records
+//! the switch in the state topic, or only checks it for a dry run; `failover::switch` then runs it.
+//! In a *pair* of mirrors in opposite directions, it first checks that this mirror has the *turn*,
+//! that is, it is the one that currently mirrors the topics.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -52,7 +52,8 @@ impl MirrorService {
             already_switched = Box::pin(check_turn(pairing, &is_selected)).await?;
         }
 
-        // This mirror has no record of a topic that only the opposite mirror has ever mirrored.
+        // This mirror has no state record for a topic that only the opposite mirror has ever
+        // mirrored. Leave such topics out of the switch, and report them as switched.
         let model = self.states.model();
         let is_unrecorded = |name: &Arc<str>| model.topic(&mirror, name).is_none();
         let unrecorded: Vec<_> = already_switched
@@ -82,8 +83,9 @@ impl MirrorService {
             && !result.was_running
             && !already_switched.is_empty()
         {
-            // If a switch starts, it records the direction for future topics itself, when it stops
-            // its topics.
+            // A switch of all topics also sets the direction of topics that are created later.
+            // Record that here only if no switch starts. One that starts records it itself, when it
+            // stops mirroring its topics.
             let is_for_all = result.topics.is_empty() && is_for_all(&options.patterns);
             self.record_switch(pairing, already_switched, is_for_all)
                 .await?;
@@ -105,7 +107,8 @@ impl MirrorService {
         Ok(checking.await)
     }
 
-    /// Records the command for the topics that are already active on the destination.
+    /// Records the switch command in the state topic for the topics that are already active on the
+    /// destination.
     async fn record_switch(
         &self,
         pairing: &Pairing,
@@ -136,9 +139,9 @@ impl MirrorService {
     }
 }
 
-/// Reads the latest commands of the other site, which may have become active since the last read.
-/// The previous view is used only if the source stays unreachable, because a repeated command must
-/// still learn that its switch is done.
+/// Reads the source cluster's state topic to its end, because a switch or failover may have made
+/// the source active since the last read. If the source stays unreachable, the previous view is
+/// used, because a repeated command must still learn that its switch is done.
 async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
     if pairing.read_to_end_with_retries().await {
         return Ok(());
@@ -155,11 +158,11 @@ async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
 }
 
 /// Returns the selected topics that are already active on the destination. Fails if there is a
-/// conflict.
+/// conflict, in which both clusters have been made active for a topic.
 ///
-/// Right after a switch in the opposite direction, this mirror still lists its topics as stopped,
-/// so they would be mistaken for switched or be skipped. This case returns a retriable error, so
-/// the command waits until the mirror has the turn.
+/// Right after a switch in the opposite direction, this mirror has not restarted its topics yet.
+/// They would be mistaken for already switched, or be skipped. This case returns a retriable error,
+/// so the command waits until the mirror has the turn.
 async fn check_turn(
     pairing: &Pairing,
     is_selected: &(impl Fn(&Arc<str>) -> bool + Sync),

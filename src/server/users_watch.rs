@@ -29,8 +29,9 @@ pub(super) async fn watch_users(file: Arc<Watched<Users>>, site: Option<Arc<str>
     }
 }
 
-/// `truemirror user` only prints an entry, so the command is logged here, when it takes effect. The
-/// line has no caller, because the process cannot know who edited the file.
+/// Writes the audit log line for `truemirror user`. That command only prints an entry for the users
+/// file, so it is logged here, when the entry takes effect. The line names no caller, because the
+/// process cannot know who edited the file.
 fn log_changes(old: &Users, new: &Users, site: Option<&str>) {
     let added = new.names().filter(|name| old.get(name).is_none());
     let (changed, removed): (Vec<_>, Vec<_>) = old

@@ -125,7 +125,8 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
     let pair_name = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
     let back = pair_name.unwrap_or_else(|| reverse_mirror_name(name));
 
-    // A truncation needs a takeover at the cluster that loses the records.
+    // Suggest truncating a diverged topic only if `destination.takeover` is configured. To truncate
+    // a log, truemirror must briefly join the cluster that loses the records as a broker.
     let has_takeover = tables
         .get("destination")
         .is_some_and(|table| table.get("takeover").is_some());
@@ -158,8 +159,9 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
     Ok(header + &written(&tables, &mirror, &MARKS))
 }
 
-/// The comment at the top, including the settings that the original mirror `name` (`forth`) still
-/// needs.
+/// Returns the comment at the top of the file, including the settings that the original mirror
+/// still needs. `name` is that mirror's name and `forth` its table; `back` is the reverse mirror's
+/// name.
 fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> String {
     let mut out = format!(
         "# The reverse mirror of {name}. Run truemirror with this file near the brokers of the old \
@@ -193,8 +195,9 @@ fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> Stri
     out
 }
 
-/// The reverse of a mirror with `mirror.topics.start`. It gets no pair and no policy, because it
-/// must not delete the originals: only they have the older records.
+/// Returns the reverse of a mirror that skipped older records (`mirror.topics.start`). It gets
+/// neither `pair` nor `policy`, which could make it delete the original topics. Only those have the
+/// older records.
 fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String {
     let mut topics = take_table(&mut mirror, "topics");
     topics.remove("start");
@@ -210,8 +213,8 @@ fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String 
     )
 }
 
-/// Moves the listener and the HTTP port, so that both directions can run on one host. Port 0
-/// stays.
+/// Changes the listener's port and the HTTP port, so that both directions can run on one host. Port
+/// 0 stays.
 fn move_ports(tables: &mut Table) {
     let binds = [("listener", LISTENER_BIND), ("http", HTTP_BIND)].map(|(table, default)| {
         let bind = tables
@@ -292,7 +295,7 @@ method = "takeover"
 "#;
 
     #[test]
-    fn the_clusters_are_swapped_and_the_result_loads() {
+    fn the_reverse_configuration_swaps_the_clusters_and_is_valid() {
         let there: Table = toml::from_str(FORTH).unwrap();
         let text = reversed(&there, "eu-to-us", None).unwrap();
         let config =
@@ -355,7 +358,7 @@ method = "takeover"
     }
 
     #[test]
-    fn the_reverse_mirror_name_swaps_the_clusters_or_appends_back() {
+    fn the_reverse_mirror_name_swaps_the_cluster_names_or_gets_the_suffix_back() {
         for (name, back) in [
             ("a-to-b", "b-to-a"),
             ("plain", "plain-back"),

@@ -64,7 +64,8 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
     Ok(documents.collect())
 }
 
-/// The configs that each mirrored topic has once mirroring stops.
+/// Returns the configs that each mirrored topic will have once mirroring stops. Until then,
+/// truemirror overrides some of them.
 async fn stopped_configs(
     config: &Config,
     mirrors: &[&Mirror],
@@ -113,7 +114,8 @@ fn restored_configs(
     }
     restored.retain(|topic, _| destination.listing.topics.contains_key(topic));
 
-    // Another mirror may be overriding the configs of a topic that this mirror has stopped.
+    // Look at all mirrors, because another one may be overriding the configs of a topic that the
+    // selected mirror no longer mirrors.
     for mirror in states.mirrors().keys() {
         for (topic, value) in states.topics(mirror) {
             if let Some(restored) = restored.get_mut(&topic) {

@@ -1,6 +1,8 @@
 //! Reads what a *replay* needs from both clusters of a mirror. A replay sends the records in a
-//! *rescue topic*, which were saved before a repair removed them, to the cluster that clients now
-//! use. This file lists the rescue topics, and finds that active cluster for each topic.
+//! *rescue topic* to the cluster that clients now use. They were saved there before a repair
+//! removed them from a diverged topic. This file lists the rescue topics, and finds that active
+//! cluster for each topic. A mirror's *pair* is the mirror in the opposite direction, if one is
+//! configured.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ use truemirror_kafka::cluster::{Cluster, Topics};
 
 use super::place::{ClusterTopic, NamedCluster, Route};
 
-/// Why the facts of a cluster are unknown. Each text has its remedy.
+/// Why a cluster's topics or mirroring state cannot be read or used. Each message tells the
+/// operator what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum ClustersError {
     #[error("{cluster} is unreachable, and a replay needs both clusters: {cause}")]
@@ -62,8 +65,9 @@ pub enum Unwritable {
     AwaitsApproval { cluster: Arc<str> },
 }
 
-/// A cluster with its state topic. A replay writes to the source too, so its connections translate
-/// no topic prefix.
+/// Lists a cluster's topics and reads its state topic. The connections use the cluster's real topic
+/// names, without translating a mirror's topic prefix, because a replay may write to the source
+/// too.
 async fn read_cluster(
     config: &Config,
     endpoint: Endpoint<'_>,
@@ -90,8 +94,9 @@ async fn read_cluster(
     Ok((listed, states))
 }
 
-/// By topic, as text: the offsets that producers have written to the source after mirroring was
-/// stopped. Without a pair, no repair saves them to a rescue topic automatically.
+/// Returns, for each topic, a description of the offsets that producers have written to the source
+/// after mirroring was stopped. The result is empty for a mirror with a pair: there, the opposite
+/// mirror saves such records to a rescue topic automatically.
 pub async fn late_offsets(
     config: &Config,
     mirror: &Mirror,
@@ -111,7 +116,8 @@ pub async fn late_offsets(
         .collect())
 }
 
-/// The records that the mirrors into a cluster have of a topic, by mirror.
+/// Returns the state records of a topic in a cluster's state topic, one for each mirror into that
+/// cluster that has any, keyed by the mirror's name.
 fn records_of(states: &ReadModel, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
     let mirrors = states.mirrors().into_keys();
     mirrors
@@ -122,7 +128,7 @@ fn records_of(states: &ReadModel, topic: &Arc<str>) -> BTreeMap<Arc<str>, TopicV
 /// A rescue topic of a mirror.
 #[derive(Clone)]
 pub struct ListedRescueTopic {
-    /// The topic whose records it has, by its name in the mirror.
+    /// The topic from which the records were saved, under its name at the mirror's destination.
     pub topic: Arc<str>,
     pub side: Side,
     pub place: ClusterTopic,
@@ -135,13 +141,14 @@ pub struct Clusters<'c> {
     sites: BySide<NamedCluster>,
     listed: BySide<Listed>,
     states: BySide<ReadModel>,
-    /// The plan of a mirror that has a pair.
+    /// The direction of each topic, as computed for both mirrors of a pair. `None` without a pair.
     plan: Option<Plan>,
 }
 
 impl<'c> Clusters<'c> {
-    /// `None` for a mirror without a pair and without a rescue topic. Its source may be gone
-    /// permanently, and that must not block the replays of other mirrors.
+    /// Reads both clusters. Returns `None`, without contacting the source, for a mirror that has
+    /// neither a pair nor a rescue topic. Its source may be gone permanently, and that must not
+    /// block the replays of other mirrors.
     pub async fn read(config: &Config, mirror: &'c Mirror) -> Result<Option<Self>, ClustersError> {
         let names = config.cluster_names(mirror);
         let (destination, destination_states) =
@@ -190,8 +197,8 @@ impl<'c> Clusters<'c> {
         self.sites.as_ref()
     }
 
-    /// The rescue topics of the mirror and of its pair. Those of one topic are in chronological
-    /// order.
+    /// Returns the rescue topics of the mirror and of its pair. Those of one topic are in
+    /// chronological order.
     pub fn rescue_topics(&self) -> Vec<ListedRescueTopic> {
         let mut found = Vec::new();
         for (side, listed) in self.listed.iter() {
@@ -210,6 +217,7 @@ impl<'c> Clusters<'c> {
         self.listed[side].listing.id_of(JOURNAL_TOPIC)
     }
 
+    /// True if an operator has dismissed the warning about this rescue topic.
     pub fn is_acknowledged(&self, rescue: &ListedRescueTopic) -> bool {
         self.states[rescue.side].is_acknowledged(&rescue.place.topic)
     }
@@ -219,17 +227,20 @@ impl<'c> Clusters<'c> {
         self.states[rescue.side].has_old_records(&rescue.place.topic)
     }
 
+    /// Returns the progress of saving, if it began while the repair still awaited approval.
     pub fn early_rescue(&self, rescue: &ListedRescueTopic) -> Option<EarlyRescue> {
         self.states[rescue.side].early_rescue(&rescue.place.topic)
     }
 
-    /// See [`EarlyRescue::kept_from`].
+    /// Returns, for each partition, the original offset from which the saved records were never
+    /// removed from their topic. See [`EarlyRescue::kept_from`].
     pub fn kept_from(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, i64> {
         self.early_rescue(rescue)
             .map(|early| early.kept_from())
             .unwrap_or_default()
     }
 
+    /// Returns where the records of a rescue topic go, or why they cannot be replayed now.
     pub fn route(&self, rescue: &ListedRescueTopic) -> Result<Route, Unwritable> {
         let is_saving = |record: &TopicValue| {
             record.rescue_is_open
@@ -261,8 +272,8 @@ impl<'c> Clusters<'c> {
             return Err(Unwritable::Missing { cluster });
         };
 
-        // A replayed record would take an offset that mirroring needs, or be subject to the
-        // mirror's config overrides.
+        // No mirror may still be managing the target topic. A replayed record would take an offset
+        // that mirroring needs, or be subject to the mirror's config overrides.
         let mut records = records_of(&self.states[side], &target.topic).into_iter();
         if let Some((mirror, _)) = records.find(|(_, record)| record.is_unfinished()) {
             return Err(Unwritable::Copy { cluster, mirror });
@@ -276,7 +287,8 @@ impl<'c> Clusters<'c> {
         })
     }
 
-    /// Includes those on the source of a mirror without a pair, which a manual failback has left.
+    /// Returns the rescue topics of a topic on both clusters. Even without a pair, the source can
+    /// have some, left by a manual failback.
     fn rescue_topics_of(&self, topic: &str) -> Vec<ClusterTopic> {
         let mut found = Vec::new();
         for (side, listed) in self.listed.iter() {
@@ -288,8 +300,9 @@ impl<'c> Clusters<'c> {
         found
     }
 
-    /// By partition, the stop that has left the rescued records behind. For the rescue topics of
-    /// version 0.4.0 and earlier, only the last stop is known.
+    /// Returns, for each partition, where and when mirroring stopped in the failover that left the
+    /// rescued records unmirrored. Version 0.4.0 and earlier did not store this for each rescue
+    /// topic, so their rescue topics get the most recent stop.
     pub fn stops(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, RecordedStop> {
         let mut stops = self.last_stops(rescue);
 
@@ -302,7 +315,8 @@ impl<'c> Clusters<'c> {
         stops
     }
 
-    /// By partition, the last stop of a copy into the cluster that has never had the records.
+    /// Returns, for each partition, where mirroring into the other cluster last stopped. That is
+    /// the cluster without the rescue topic, which never received these records.
     fn last_stops(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, RecordedStop> {
         let side = rescue.side.other();
         let Some(copy) = self.place(side, &rescue.topic) else {
@@ -334,7 +348,7 @@ impl<'c> Clusters<'c> {
         stops
     }
 
-    /// A topic of the mirror at one of its clusters.
+    /// Looks up a topic of the mirror on one of its clusters.
     fn place(&self, side: Side, topic: &str) -> Option<ClusterTopic> {
         self.sites[side].listed(&self.listed[side].listing, self.name_at(side, topic))
     }
@@ -377,7 +391,8 @@ impl<'c> Clusters<'c> {
     }
 }
 
-/// The rescue topics at a cluster whose topics belong to this mirror, each with its topic.
+/// Returns the rescue topics on a cluster that belong to this mirror, each mapped to the topic from
+/// which its records were saved.
 fn rescue_topics_at(
     mirror: &Mirror,
     listed: &Listed,
@@ -393,7 +408,8 @@ fn rescue_topics_at(
             continue;
         };
 
-        // Two mirrors of a destination can select a name. The one with a record has the topic.
+        // The filters of two mirrors into one cluster can match the same topic name. The topic then
+        // belongs to the mirror that has a state record for it.
         let holders = records_of(states, &topic);
         let is_pair = |holder: &Arc<str>| mirror.pair.as_deref() == Some(&**holder);
         let belongs_to_mirror = holders.contains_key(&mirror_name)

@@ -1,6 +1,7 @@
-//! The replay *journal*: a topic that records how far each rescue topic has been replayed to the
-//! active cluster. Every transaction of a replay writes one entry along with its records, so no
-//! record is sent twice.
+//! The replay *journal*: a topic that records how far each rescue topic has been replayed. A
+//! *rescue topic* holds records that were saved before a repair removed them from a diverged topic,
+//! and a *replay* sends them to the active cluster. Every transaction of a replay writes one entry
+//! along with its records, so no record is sent twice.
 //!
 //! A committed offset would not do, because it expires after a week and a second run would then
 //! send everything again. The journal is not mirrored. Each cluster has the entries for the records
@@ -27,10 +28,12 @@ use truemirror_wire::records::Record;
 use super::error::ReplayError;
 use super::place::{ClusterTopic, NamedCluster, PAUSE, RETRY_TIMEOUT};
 
-/// The journal also works with create times, if a policy rejects this config.
+/// This config is optional: if a topic creation policy rejects it, the journal also works with
+/// create times.
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 
-/// With these configs, brokers never delete an entry, nor reject one because of the host's clock.
+/// With these configs, brokers never delete an entry, and never reject one because our host's clock
+/// is wrong.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     (TIMESTAMP_TYPE, "LogAppendTime"),
@@ -52,13 +55,14 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "step", rename_all = "snake_case")]
 pub(super) enum Step {
-    /// Written only on the cluster that has the rescue topic: progress is recorded in the journal
-    /// with this topic ID.
+    /// A replay has begun, and records its progress in the active cluster's journal, which has this
+    /// topic ID. This step is written only on the cluster that has the rescue topic.
     Begun {
         journal_id: String,
     },
     Sent(Sent),
-    /// All partitions are sent, and the keys that were written concurrently have been reported.
+    /// All partitions have been sent, and the operator has been told of any keys that clients wrote
+    /// during the replay. `sum_of_ends` is the sum of the rescue topic's end offsets at that time.
     Complete {
         sum_of_ends: i64,
     },
@@ -79,18 +83,19 @@ impl Step {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sent {
     pub(super) partition: i32,
-    /// Each record of the rescue partition below this offset is sent or left out.
+    /// Each record of the rescue partition below this offset has been sent or deliberately skipped.
     pub(super) position: i64,
     pub(super) producer_id: i64,
     /// The offsets that the records of this transaction received.
     pub(super) offsets: Vec<Range<i64>>,
-    /// The first rescue topic that held these records, which tells their age. It is older than the
-    /// entry's rescue topic if a failover has lost the records again.
+    /// The first rescue topic that held these records, which tells their age. Usually it is the
+    /// entry's own rescue topic. It is an older one if the records were replayed once, lost in
+    /// another failover, and saved again.
     pub(super) origin: String,
     /// The last of `rescue_topics`. Version 0.4.0 reads and writes only this name.
     pub(super) newest_rescue_topic: String,
-    /// The rescue topics of the topic at the time of the transaction. Any other one is later,
-    /// whatever time its name has.
+    /// All rescue topics that the topic had at the time of the transaction. One that is not in this
+    /// list was created later, whatever timestamp its name contains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) rescue_topics: Vec<String>,
 }
@@ -150,7 +155,7 @@ struct StoredEntry {
     entry: Entry,
 }
 
-/// A transaction of the journal, with the facts of its entry.
+/// A replay's transaction, as its journal entry describes it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transaction<'j> {
     stored: &'j StoredEntry,
@@ -173,19 +178,20 @@ impl Transaction<'_> {
         }
     }
 
-    /// True if the records were in the log from which `rescue` was filled later.
+    /// True if the records of this transaction may have been saved again in `rescue`: they were
+    /// sent to its cluster before it was created.
     pub(super) fn may_be_in(&self, rescue: &ClusterTopic) -> bool {
         self.went_to(&rescue.site) && self.is_older_than(rescue)
     }
 }
 
 impl Journal {
-    /// The journal topic of a cluster, if it has one.
+    /// Looks up the journal topic of a cluster, if it has one.
     pub(super) async fn find(site: &NamedCluster) -> Result<Option<ClusterTopic>, ReplayError> {
         site.describe(JOURNAL_TOPIC).await
     }
 
-    /// The journal topic of a cluster, which is created if it is missing.
+    /// Returns the journal topic of a cluster, and creates it if it is missing.
     pub(super) async fn create(
         site: &NamedCluster,
         replicas: i16,
@@ -295,8 +301,8 @@ impl Journal {
             .is_some_and(|used| !other_journal.is_some_and(|id| is_recorded_as(id, used)))
     }
 
-    /// True if a replay has sent records of this rescue topic, or of another one that can have the
-    /// same records.
+    /// True if a replay has sent records to the topic since `rescue` was created, either from
+    /// `rescue` or from another rescue topic that may hold the same records.
     pub(super) fn has_sent_since(&self, rescue: &ClusterTopic) -> bool {
         let mut transactions =
             (0..rescue.partitions).flat_map(|index| self.transactions(rescue, index));
@@ -310,10 +316,12 @@ impl Journal {
             .map(|entry| &entry.step)
     }
 
-    /// The transactions into one partition of the topic of `rescue`, from all its rescue topics.
-    /// Those of one cluster are in chronological order.
+    /// Returns the transactions that replays have written to one partition of the topic that
+    /// `rescue` belongs to, from any of its rescue topics. Those of one cluster are in
+    /// chronological order.
     pub(super) fn transactions(&self, rescue: &ClusterTopic, index: i32) -> Vec<Transaction<'_>> {
-        // The topic of an entry will not do: a prefix gives it another name at each cluster.
+        // Entries are matched by the topic name within their rescue topic's name. `Entry::topic`
+        // cannot be used, because with a topic prefix it differs between the two clusters.
         let topic = rescued_topic(&rescue.topic, []);
 
         let mut transactions = Vec::new();
@@ -328,17 +336,18 @@ impl Journal {
         transactions
     }
 
-    /// The offset in a rescue partition at which its replay resumes.
+    /// Returns the offset in a rescue partition at which its replay resumes.
     pub(super) fn position(&self, rescue: &ClusterTopic, index: i32) -> i64 {
         position_after(&self.transactions(rescue, index), rescue)
     }
 
-    /// The first offset in a partition of `sibling` whose record may be a duplicate of one in
-    /// `rescue`.
+    /// Returns the first offset in a partition of `sibling`, another rescue topic of the same
+    /// topic, whose record may be a mere duplicate of one in `rescue`.
     ///
-    /// If a replay has written to their cluster between both rescues, a record that was sent before
-    /// the second rescue can have landed at its old offset. `rescue` then has it because it was
-    /// lost again.
+    /// Usually that is 0. But a replay may have written to their cluster between the creation of
+    /// `sibling` and that of `rescue`. A record that it sent from `sibling` can have landed at its
+    /// original offset, been lost in another failover, and been saved in `rescue`. It then looks
+    /// like a duplicate but must be sent again, so the records that were sent by then are excluded.
     pub(super) fn first_possible_duplicate(
         &self,
         sibling: &ClusterTopic,
@@ -368,7 +377,7 @@ fn position_after(transactions: &[Transaction<'_>], rescue: &ClusterTopic) -> i6
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writer {
     Replay(ProducerId),
-    /// The replay went to the other cluster, which was active then.
+    /// A mirror has copied them here from the other cluster, which was active during the replay.
     Mirror,
 }
 
@@ -381,7 +390,7 @@ pub(super) struct Replayed {
 }
 
 impl Replayed {
-    /// The records of these transactions in the log at `site`.
+    /// Collects the offsets that the records of these transactions have in the log on `site`.
     pub(super) fn at<'j>(
         site: &NamedCluster,
         transactions: impl Iterator<Item = Transaction<'j>>,
@@ -403,8 +412,9 @@ impl Replayed {
         self.spans.extend(spans);
     }
 
-    /// Tells for the offsets of a batch whether they have replayed records. A mirror can have
-    /// joined such records with those of clients.
+    /// Returns a predicate that tells whether an offset of this batch holds a replayed record. It
+    /// is needed per offset, because a mirror may have merged replayed records and clients' records
+    /// into one batch.
     pub(super) fn in_batch(&self, batch: &VisibleBatch) -> impl Fn(i64) -> bool + use<> {
         let writer = if is_of_truemirror(batch.producer_id) {
             Writer::Mirror
@@ -431,7 +441,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_entries_stay_readable() {
+    fn journal_entries_of_older_and_newer_versions_stay_readable() {
         let sent = Step::Sent(Sent {
             partition: 2,
             position: 40,

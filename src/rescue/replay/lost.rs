@@ -1,8 +1,10 @@
-//! Keeps a replay of rescued records in order if a second failover has lost some of the records
-//! that it had already sent.
+//! Keeps a *replay* in order if a second failover has lost some of the records that it had already
+//! sent. A replay sends the records in a *rescue topic*, which were saved before a repair removed
+//! them from a diverged topic, to the active cluster.
 //!
-//! The replay's journal counts such records as sent, and they come back through a new rescue topic.
-//! All records that were still waiting at that time must be sent after them.
+//! The replay's progress log, the *journal*, counts the lost records as sent. The next repair saves
+//! them in a new rescue topic. The records that were still unsent in the old rescue topic must be
+//! sent after them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,15 +19,16 @@ use super::journal::{Journal, Transaction};
 use super::originals::Run;
 use super::place::{ClusterTopic, Route};
 
-/// The old offsets of a rescue partition at which replays had put records, each with the
-/// [origin](super::journal::Sent::origin) of these records.
+/// Identifies the records of a rescue partition that had been replayed once and were lost again. It
+/// has the offset ranges that they received in that replay, each with their
+/// [origin](super::journal::Sent::origin): the first rescue topic that held them.
 pub(super) struct LostAgain<'j> {
     spans: Vec<(&'j Range<i64>, &'j str)>,
 }
 
 impl<'j> LostAgain<'j> {
-    /// `runs` are parts of `rescue`, and `transactions` are the journal's entries for their
-    /// partition.
+    /// Finds such records in `runs`, which are ranges of one partition of `rescue`. `transactions`
+    /// are the journal's entries for that partition.
     pub(super) fn find(
         transactions: &[Transaction<'j>],
         rescue: &ClusterTopic,
@@ -45,7 +48,8 @@ impl<'j> LostAgain<'j> {
         Self { spans }
     }
 
-    /// `None` for the record of a client.
+    /// Returns the first rescue topic that held the record with this original offset; `None` if a
+    /// client wrote it, and not a replay.
     pub(super) fn origin(&self, old_offset: i64) -> Option<&'j str> {
         let mut spans = self.spans.iter();
         let span = spans.rfind(|(range, _)| range.contains(&old_offset));
@@ -53,7 +57,8 @@ impl<'j> LostAgain<'j> {
     }
 }
 
-/// Fails if the records of a partition of `rescue` would overtake lost ones.
+/// Fails if sending a partition of `rescue` now would put its records before earlier ones that were
+/// replayed and then lost.
 pub(super) async fn check_order(
     journal: &Journal,
     route: &Route,
@@ -66,8 +71,8 @@ pub(super) async fn check_order(
         return Err(ReplayError::LostAtStandby { standby });
     }
 
-    // Only a newer rescue topic can have records of these transactions, so no two wait for each
-    // other.
+    // Only transactions since the creation of `rescue` count. Their records can only have been
+    // saved again in a newer rescue topic, so two rescue topics never wait for each other.
     transactions.retain(|transaction| !transaction.is_older_than(rescue));
     for other in route.rescue_topics.iter().rev() {
         if index >= other.partitions || !transactions.iter().any(|one| one.may_be_in(other)) {
@@ -90,8 +95,8 @@ pub(super) async fn check_order(
     Ok(())
 }
 
-/// True if the last record that a replay has sent to the standby is still there, and was never
-/// copied. A repair has yet to rescue it.
+/// True if the last record that a replay sent to the standby, while that cluster was active, is
+/// still there and was never mirrored. A repair has yet to save it to a rescue topic.
 async fn is_only_at_standby(
     transactions: &[Transaction<'_>],
     route: &Route,
@@ -124,9 +129,10 @@ async fn is_only_at_standby(
         return Ok(true);
     }
 
-    // A mirrored batch is never transactional, unlike the control record of a stop. An offset
-    // without a batch does not prove a loss, because retention or the cleaner may have removed the
-    // copy.
+    // Check whether the active cluster has a mirrored copy at this offset. A mirrored batch is
+    // never transactional, unlike the control record that truemirror may write when it stops
+    // mirroring. An offset without a batch does not prove a loss, because retention or the cleaner
+    // may have removed the copy.
     let is_copy =
         |batch: &VisibleBatch| is_of_truemirror(batch.producer_id) && !batch.transactional;
     let at_active = batch_at(&route.target, index, offset).await?;

@@ -1,10 +1,11 @@
 //! `truemirror replay`: sends the records of a *rescue topic*, which were saved before a repair
-//! removed them, to their topic on the active cluster. It first *surveys* the rescue topic for
-//! risks, such as overwriting newer values in a compacted topic. It deletes nothing.
+//! removed them from a diverged topic, to that topic on the active cluster. It first *surveys* the
+//! rescue topic for risks, such as overwriting newer values in a compacted topic. It deletes
+//! nothing.
 //!
 //! Each record arrives exactly once, because every transaction writes its records together with a
 //! progress entry in the *journal* topic. All replays into a topic share one transactional ID. A
-//! run initializes this ID before it reads the journal, which fences all earlier runs.
+//! replay initializes this ID before it reads the journal, which fences all earlier replays.
 
 pub mod clusters;
 mod error;
@@ -52,7 +53,7 @@ pub struct Sibling {
     pub place: ClusterTopic,
     /// See [`Replay::kept_from`].
     pub kept_from: BTreeMap<i32, i64>,
-    /// This call replays it first.
+    /// True if the same command replays this sibling first.
     pub goes_first: bool,
 }
 
@@ -69,33 +70,36 @@ pub struct Replay {
     pub rescue: ClusterTopic,
     pub route: Route,
     pub siblings: Vec<Sibling>,
-    /// By partition: the old offset from which the rescued records have stayed in their topic. They
-    /// are never sent, even if retention has removed them since.
+    /// For each partition, the original offset from which the saved records were never removed from
+    /// their topic. Those records are never sent, even if retention has deleted them since.
     pub kept_from: BTreeMap<i32, i64>,
-    /// By partition, where the state topics have one.
+    /// For each partition, where mirroring stopped in the failover, if the state topics still
+    /// record it.
     pub stops: BTreeMap<i32, RecordedStop>,
-    /// The number of replicas of a new journal, if the cluster has so many brokers.
+    /// The replication factor for a journal topic that has to be created, if the cluster has that
+    /// many brokers.
     pub journal_replicas: i16,
     pub on_warning: OnWarning,
 }
 
-/// A rescue partition after the first read.
+/// What the survey has found in one partition of the rescue topic.
 struct Surveyed {
     index: i32,
     runs: Vec<Run>,
-    /// Earlier calls have dealt with the records below this offset.
+    /// Earlier replays have sent or skipped the records below this offset.
     resume_at: i64,
     has_work: bool,
-    /// Only a compacted topic needs it.
+    /// The point at which the logs of the two clusters diverged. It is set only for a compacted
+    /// topic.
     fork: Option<DivergencePoint>,
 }
 
-/// A rescue topic after the first read.
+/// The result of the survey, the first pass over a rescue topic.
 struct Survey {
     partitions: Vec<Surveyed>,
-    /// Only a compacted topic needs them.
+    /// The keys of the saved records. They are collected only for a compacted topic.
     keys: Option<RescuedKeys>,
-    /// The lowest timestamp of the records that no earlier call has dealt with.
+    /// The lowest timestamp of the records that no earlier replay has sent or skipped.
     oldest_ms: Option<i64>,
     sum_of_ends: i64,
 }
@@ -123,7 +127,9 @@ impl Prepared<'_> {
             ..
         } = self.replay;
         if rescue.site.cluster.cluster_id() == route.standby.cluster.cluster_id() {
-            // A standby that cannot run transactions must not keep the records from the applications.
+            // The rescue topic is on the standby, so leave a receipt of the replay in that
+            // cluster's journal too. A failure is only reported: a standby that cannot run
+            // transactions must not keep the records from the applications.
             match Receipt::begin(
                 route,
                 rescue,
@@ -143,15 +149,16 @@ impl Prepared<'_> {
             .await
     }
 
-    /// Marks the rescue topic as completely replayed, which clears its required action. No later
-    /// run checks its keys again.
+    /// Marks the rescue topic as completely replayed, so that `status` no longer asks the operator
+    /// to deal with it. Later replays do not check its keys for concurrent writes again.
     #[boxed]
     pub async fn complete(&mut self, outcome: &mut ReplaySummary) -> Result<(), ReplayError> {
         let sum_of_ends = self.survey.sum_of_ends;
         self.session.commit(Step::Complete { sum_of_ends }).await?;
 
-        // The markers follow the response to a commit. This read waits for the last one, so that a
-        // `status` right after the command sees the entry.
+        // Kafka writes the transaction markers only after it has responded to the commit. This read
+        // waits for the journal's marker, so that a `status` right after the command sees the
+        // entry.
         Journal::default()
             .read(&self.session.journal, ReadUpTo::Everything)
             .await?;
@@ -184,7 +191,7 @@ impl Replay {
             .await
     }
 
-    /// Fences earlier calls, and reads the rescue topic once. Fails if it must not be sent.
+    /// Fences earlier replays, and surveys the rescue topic. Fails if its records must not be sent.
     #[boxed]
     pub async fn prepare<'r>(
         &'r self,
@@ -214,9 +221,10 @@ impl Replay {
         Ok(configs)
     }
 
-    /// Fences all earlier calls, and then reads their progress into `journal`.
+    /// Fences all earlier replays, and then reads their progress into `journal`.
     async fn take_over(&self, journal: &mut Journal) -> Result<Session<'_>, ReplayError> {
-        // A call from before the last failover can still be writing to the standby.
+        // A replay that began before the last failover can still be writing to what is now the
+        // standby.
         if let Some(place) = Journal::find(&self.route.standby).await? {
             Session::take_producer(&self.route.standby, &self.route.standby_topic).await?;
             journal.read(&place, ReadUpTo::Everything).await?;
@@ -295,7 +303,8 @@ impl Replay {
         Ok(survey)
     }
 
-    /// Finds the runs of all partitions with records, and adds their keys to `keys`.
+    /// Splits each non-empty partition of the rescue topic into runs, within which the original
+    /// offsets ascend. Also adds the records' keys to `keys`.
     async fn read_runs(
         &self,
         mut keys: Option<RescuedKeys>,
@@ -374,8 +383,8 @@ impl Replay {
         }))
     }
 
-    /// The warnings that concern all partitions. `before` has the offsets of the active logs from a
-    /// moment ago.
+    /// Returns the warnings that concern the whole topic. `before` has the active topic's offsets
+    /// from a moment ago, to detect whether producers are writing.
     async fn topic_warnings(&self, before: &[Bounds]) -> Result<Vec<ReplayWarning>, ReplayError> {
         let now = self.route.target.all_bounds().await?;
         let is_written =
@@ -391,8 +400,9 @@ impl Replay {
         Ok(doubts)
     }
 
-    /// One partition at a time. The memory does not grow with the number of records, but a watch
-    /// keeps each key of its partition that clients have written and that may be a rescued one.
+    /// Replays one partition at a time. Memory use does not grow with the number of records. But
+    /// for a compacted topic, the `KeyWatch` remembers each key that clients have written to the
+    /// partition and that a saved record may have too.
     async fn replay_partitions(
         &self,
         survey: &Survey,
@@ -408,7 +418,8 @@ impl Replay {
             transaction.is_of(&self.rescue)
                 || (self.siblings.iter().any(is_of_it) && !transaction.may_be_in(&self.rescue))
         };
-        // Rescue topics that have existed together have names in the order of their creation.
+        // Comparing the names is enough: the names of rescue topics that have existed at the same
+        // time sort in the order of their creation.
         let has_no_newer_records = |transaction: &Transaction<'_>| {
             transaction.is_older_than(&self.rescue) || *transaction.sent.origin <= *name
         };
@@ -470,7 +481,9 @@ impl Replay {
             let positions = bounds.start.max(first_possible_duplicate)..bounds.end.min(handled_end);
             let handled = Run::all(&place.log(index), positions, |_| {}).await?;
 
-            // No replay has sent the kept records, and a later repair can have removed them.
+            // The sibling's records from `kept_from` on stayed in their topic, so no replay has
+            // sent them. A later repair may have removed them and saved them in our rescue topic,
+            // so they must not count as already handled.
             let kept_from = kept_from.get(&index).copied().unwrap_or(i64::MAX);
             runs.extend(handled.into_iter().map(|run| run.below(kept_from)));
         }

@@ -1,6 +1,7 @@
-//! Reads records from a rescue topic, restored to their original offset, timestamp and headers. A
-//! `Finder` then checks whether the active topic or another rescue topic has the same record, so
-//! that a replay does not send it twice.
+//! Reads records from a *rescue topic*, where they were saved before a repair removed them, and
+//! restores their original offset, timestamp and headers. A `Finder` then checks whether the active
+//! topic or another rescue topic has the same record, so that a replay, which sends them to the
+//! active cluster, does not create a duplicate.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
@@ -19,7 +20,7 @@ use crate::headers::original;
 pub(super) struct Rescued {
     /// Its offset in the rescue topic.
     pub(super) position: i64,
-    /// It has its old offset, timestamp and headers.
+    /// The record with its original offset, timestamp and headers.
     pub(super) original: Record,
 }
 
@@ -59,14 +60,15 @@ impl RescueReader {
     }
 }
 
-/// A part of a rescue partition in which the original offsets ascend. An interrupted rescue begins
-/// a new run if the log has changed in the meantime.
+/// A part of a rescue partition in which the original offsets ascend. A partition has several runs
+/// if saving was interrupted, and then started over because the original log had changed in the
+/// meantime.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) log: Log,
     pub(super) positions: Range<i64>,
     pub(super) old_offsets: RangeInclusive<i64>,
-    /// The old timestamp of the first record.
+    /// The original timestamp of the first record.
     pub(super) first_ms: i64,
 }
 
@@ -119,9 +121,10 @@ impl Run {
 }
 
 enum Haystack {
-    /// With the old offsets that count.
+    /// A run of a rescue topic, and the range of original offsets to consider in it.
     Rescue(RescueReader, RangeInclusive<i64>),
-    /// A replayed record can land at its own original offset, so replayed records do not count.
+    /// The active topic. Records that an earlier replay wrote there are ignored, because one can
+    /// land at its own original offset and would then look like the original.
     Active(VisibleReader, Replayed),
 }
 

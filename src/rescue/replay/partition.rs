@@ -1,6 +1,7 @@
-//! Replays one partition of a rescue topic: sends each saved record to the active cluster, unless
-//! it is already there or was saved twice. In a compacted topic, a record is also skipped if a
-//! client has since written a newer value for its key.
+//! Replays one partition of a *rescue topic*, which holds records that were saved before a repair
+//! removed them. It sends each saved record to the active cluster, unless it is already there or
+//! was saved twice. In a compacted topic, a record is also skipped if a client has since written a
+//! newer value for its key.
 
 use bytes::Bytes;
 use truemirror_domain::replay::keys::NewerKeys;
@@ -16,17 +17,19 @@ use super::place::{Bounds, ClusterTopic};
 use super::report::{ConcurrentlyWrittenKey, Progress, ReplaySummary, RescuePosition};
 use super::sender::Sender;
 
-/// Follows the active log of a compacted partition from the failover on.
+/// Reads a compacted partition of the active cluster from the failover on, to learn for which keys
+/// clients have written newer values.
 pub(super) struct KeyWatch<'k> {
     pub(super) keys: NewerKeys<'k>,
     /// The next offset to read.
     pub(super) offset: i64,
-    /// The records of this rescue topic and of older ones. They do not count as newer records.
+    /// The offsets to which replays have written records of this rescue topic and of older ones.
+    /// These do not count as newer values.
     pub(super) replayed: Replayed,
 }
 
 impl KeyWatch<'_> {
-    /// Waits for open transactions below `end`.
+    /// Reads up to `end` and notes who wrote each key. Waits for open transactions below `end`.
     async fn read_to(
         &mut self,
         target: &ClusterTopic,
@@ -59,7 +62,8 @@ enum RecordAction {
     Send,
 }
 
-/// The logs that may already contain the records of one run.
+/// Search the active topic and the already handled parts of rescue topics for duplicates of the
+/// records in one `Run` (a part of a rescue partition whose original offsets ascend).
 struct DuplicateFinders {
     active: Finder,
     rescued: Vec<Finder>,
@@ -69,20 +73,23 @@ struct DuplicateFinders {
 pub(super) struct PartitionReplay<'p, 'r> {
     pub(super) target: &'p ClusterTopic,
     pub(super) index: i32,
-    /// The active log when the work on this partition begins.
+    /// The offsets of the active cluster's partition when its replay begins.
     pub(super) active: Bounds,
-    /// Earlier calls have dealt with the rescue partition below this offset.
+    /// Earlier replays have sent or skipped the records below this offset of the rescue partition.
     pub(super) resume_at: i64,
-    /// The old offset from which the records have stayed in their topic.
+    /// The original offset from which the saved records were never removed from their topic. They
+    /// are not sent.
     pub(super) kept_from: i64,
-    /// The records that replays have sent from this rescue topic and from its siblings.
+    /// The records that replays have sent from this rescue topic and from the topic's other rescue
+    /// topics.
     pub(super) sent_before: Replayed,
-    /// The runs that a replay has dealt with, also those of other rescue topics.
+    /// The runs whose records have been sent or skipped, including those of other rescue topics.
     pub(super) handled_runs: Vec<Run>,
+    /// The saved records that had been replayed once, and were then lost in another failover.
     pub(super) lost_again: LostAgain<'p>,
-    /// Only a compacted topic has a watch.
+    /// `None` unless the topic is compacted.
     pub(super) watch: Option<KeyWatch<'p>>,
-    /// A dry run has no sender.
+    /// `None` in a dry run.
     pub(super) sender: Option<Sender<'p, 'r>>,
     pub(super) outcome: &'p mut ReplaySummary,
     pub(super) progress: &'p Progress,
@@ -92,8 +99,8 @@ impl PartitionReplay<'_, '_> {
     pub(super) async fn replay(mut self, runs: &[Run]) -> Result<(), ReplayError> {
         let replayed = self.replay_runs(runs).await;
 
-        // The transactions before an error stay committed, and clients may have written their keys
-        // concurrently.
+        // Count and check the keys even after an error. The earlier transactions stay committed,
+        // and clients may have written the same keys concurrently.
         self.count_committed();
         if replayed.is_err()
             && let Some(sender) = &mut self.sender
@@ -123,9 +130,10 @@ impl PartitionReplay<'_, '_> {
         while let Some(Rescued { position, original }) = reader.next().await? {
             self.progress.count_handled();
 
-            // The watch must also learn of the records that an earlier call has found in the log.
-            // A kept record is newer than all records to send, so the watch counts it as a
-            // client's.
+            // If the active log already has a saved record, the key watch has taken it for a
+            // client's newer value and must be corrected. That includes the records before
+            // `resume_at`. A record from `kept_from` on needs no correction, because it really is
+            // newer than all records to send.
             let is_kept = original.offset >= self.kept_from;
             let is_there = !is_kept && duplicates.active.has(&original).await?;
             if is_there && let (Some(watch), Some(key)) = (&mut self.watch, &original.key) {
@@ -154,7 +162,9 @@ impl PartitionReplay<'_, '_> {
         Ok(())
     }
 
-    /// An entry of the journal names one origin, so another origin ends the transaction.
+    /// Ends the transaction if this record has another origin than the previous one. The origin is
+    /// the first rescue topic that held a record, and a transaction's progress entry can name only
+    /// one.
     async fn note_origin(&mut self, position: i64, original: &Record) -> Result<(), ReplayError> {
         let origin = self.lost_again.origin(original.offset);
         if self
@@ -185,7 +195,7 @@ impl PartitionReplay<'_, '_> {
         }
     }
 
-    /// The fate of a record that the active log does not have at its old offset.
+    /// Decides what to do with a record that the active log does not have at its original offset.
     async fn action_for_missing(
         &mut self,
         original: &Record,
@@ -238,7 +248,8 @@ impl PartitionReplay<'_, '_> {
         sender.flush(position).await?;
         self.count_committed();
 
-        // The keys that clients have written meanwhile are safe from the next transaction.
+        // Learn which keys clients have written meanwhile, so that the next transaction does not
+        // overwrite them.
         self.follow_active_log().await
     }
 
@@ -262,7 +273,8 @@ impl PartitionReplay<'_, '_> {
         watch.read_to(self.target, self.index, bounds.stable).await
     }
 
-    /// Reads the active log to its end, and reports its keys.
+    /// Reads the active log to its end, and adds two things to the summary: the number of keys that
+    /// kept their newer value, and the keys that clients wrote concurrently with the replay.
     async fn check_keys(&mut self) -> Result<(), ReplayError> {
         let Some(watch) = &mut self.watch else {
             return Ok(());

@@ -1,6 +1,6 @@
-//! The types that locate a topic for a replay of rescued records: a topic on one of the two
-//! clusters, with lookups of its offsets, and the `Route` from a rescue topic to the active
-//! cluster.
+//! The types that locate a topic for a *replay*, which sends the records in a rescue topic (saved
+//! before a repair removed them) to the active cluster. `ClusterTopic` is a topic on one of the two
+//! clusters, with lookups of its offsets, and `Route` says where the records go.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct NamedCluster {
 }
 
 impl NamedCluster {
-    /// A topic of a listing of this cluster.
+    /// Finds a topic in a Metadata response of this cluster.
     pub fn listed(&self, listing: &Metadata, topic: &str) -> Option<ClusterTopic> {
         let (name, described) = listing.topics.get_key_value(topic)?;
         let partitions = i32::try_from(described.partitions.len()).ok()?;
@@ -44,8 +44,9 @@ impl NamedCluster {
         })
     }
 
-    /// `None` only if the cluster says that it has no such topic. A listing would also leave out a
-    /// topic that we may not describe.
+    /// Requests a topic's metadata by name. Returns `None` only if the cluster says that it has no
+    /// such topic. A list of all topics would not do, because it also leaves out a topic that we
+    /// are not authorized to describe.
     pub(super) async fn describe(&self, topic: &str) -> Result<Option<ClusterTopic>, ReplayError> {
         let names = Topics::Named(vec![topic.into()]);
         let metadata = self.cluster.refresh(names).await?;
@@ -84,7 +85,8 @@ pub struct ClusterTopic {
 pub struct Route {
     /// The topic at the active cluster.
     pub target: ClusterTopic,
-    /// The other cluster. It has a journal if it was active during an earlier call.
+    /// The other cluster. If it was active during an earlier replay, it has a journal topic with
+    /// that replay's progress.
     pub standby: NamedCluster,
     /// The name of the topic there.
     pub standby_topic: Arc<str>,
@@ -145,11 +147,12 @@ impl ClusterTopic {
         bounds.pop().ok_or_else(unknown)
     }
 
-    /// Waits for leaders.
+    /// Reads the offsets of these partitions, and retries while a leader is unavailable.
     async fn bounds_of(&self, partitions: &[TopicPartition]) -> Result<Vec<Bounds>, ReplayError> {
         let cluster = &self.site.cluster;
         let timeout = cluster.options().request_timeout;
-        // In this order, `stable < end` proves an open transaction or a write.
+        // The last stable offset is read before the high watermark, so `stable < end` proves an
+        // open transaction or a write between the two reads.
         let kinds = [LogStart, LastStable, HighWatermark];
         let log_ends = LogEnds::new(cluster, Lane::Compare, timeout, kinds);
 

@@ -1,4 +1,5 @@
-//! Leaves a *receipt* for a replay of rescued records on the cluster that has the rescue topic.
+//! Leaves a *receipt* for a replay on the cluster that has the rescue topic. A *replay* sends the
+//! records in that topic, which were saved before a repair removed them, to the active cluster.
 //!
 //! A replay records its progress in a journal topic on the active cluster, which is lost if that
 //! cluster is rebuilt. The receipt, in the standby's journal, lasts as long as the rescue topic: it
@@ -15,20 +16,23 @@ use super::journal::{Journal, Step};
 use super::place::{ClusterTopic, PAUSE, Route};
 use super::sender::Session;
 
-/// The time for the mirror to copy the replayed records.
+/// How long to wait until the replayed records are mirrored to the standby.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Receipt<'r>(Session<'r>);
 
 impl<'r> Receipt<'r> {
-    /// `progress_in` is the id of the journal on the active cluster.
+    /// Records on the standby that a replay has begun. `progress_in` is the topic ID of the journal
+    /// on the active cluster.
     pub(super) async fn begin(
         route: &'r Route,
         rescue: &'r ClusterTopic,
         replicas: i16,
         progress_in: TopicId,
     ) -> Result<Self, ReplayError> {
-        // The producer comes first, because each later call needs one wherever it finds a journal.
+        // Initialize the producer before creating the journal. Every later replay needs a
+        // transactional producer on each cluster that has a journal, so a cluster that cannot run
+        // transactions must not get one.
         let producer = Session::take_producer(&route.standby, &route.standby_topic).await?;
         let journal =
             Journal::create(&route.standby, replicas.max(rescue.replication_factor)).await?;
@@ -43,8 +47,9 @@ impl<'r> Receipt<'r> {
         Ok(Self(session))
     }
 
-    /// First waits until the replayed records are mirrored. Otherwise, losing the active cluster
-    /// would leave a rescue topic that counts as replayed but has the only copy of its records.
+    /// Records on the standby that the replay is complete, after waiting until the replayed records
+    /// are mirrored there. Without that wait, losing the active cluster would leave a rescue topic
+    /// that counts as replayed but has the only copy of its records.
     pub(super) async fn complete(&mut self, step: Step) -> Result<(), ReplayError> {
         let route = self.0.route;
         match timeout(COPY_TIMEOUT, until_copied(route)).await {

@@ -1,30 +1,32 @@
-//! The progress counters and the result of a *replay*, which sends the records saved in one rescue
-//! topic to the active cluster. The command prints them.
+//! The progress counters and the result of a *replay*, which sends the records of one rescue topic
+//! (saved before a repair removed them) to the active cluster. The command prints them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::Serialize;
 use truemirror_domain::replay::warnings::ReplayWarning;
 
-/// The result of a replay or of its preview. An error leaves it at the point of the error.
+/// The result of a replay or of its preview. After an error, it has the counts up to that point.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ReplaySummary {
-    /// The records that earlier calls have sent or left out.
+    /// The records that earlier replays have sent or skipped.
     pub done_before: i64,
-    /// The records that this call has committed.
+    /// The records that this replay has sent and committed.
     pub sent: u64,
-    /// Left out: the active log has them at their old offsets.
+    /// The records that were skipped because the active log has them at their original offsets.
     pub already_there: u64,
-    /// Left out: a rescue has saved them twice.
+    /// The records that were skipped because they had been saved twice.
     pub rescued_twice: u64,
-    /// Left out: their keys have newer records.
+    /// The records that were skipped because their keys have newer values.
     pub superseded: u64,
-    /// The first of these records.
+    /// The positions of the first few `superseded` records.
     pub first_superseded: Vec<RescuePosition>,
-    /// The number of their keys.
+    /// The number of distinct keys among the `superseded` records.
     pub kept_keys: usize,
-    /// The records to send whose original offsets are before the active log's start offset.
+    /// The records that are sent without a check for duplicates, because their original offsets are
+    /// before the active log's start offset.
     pub not_compared: u64,
+    /// The keys that clients wrote concurrently with the replay.
     pub raced_keys: Vec<ConcurrentlyWrittenKey>,
     /// The risks of a compacted topic that the operator has accepted.
     #[serde(skip)]
@@ -35,19 +37,22 @@ pub struct ReplaySummary {
     /// A key or value to send looks like the wire format of a schema registry.
     #[serde(skip)]
     pub may_have_schema_ids: bool,
-    /// No transaction marker was found in the topic.
+    /// No transaction marker was found in the topic, so the replay's transactions may write the
+    /// first ones that its consumers see.
     #[serde(skip)]
     pub gets_first_markers: bool,
-    /// The topic has records with the keys and values of the first rescued ones.
+    /// The topic has records with the keys and values of the first saved ones, so an application
+    /// has probably produced them again.
     #[serde(skip)]
     pub is_produced_again: bool,
-    /// Why the cluster of the rescue topic has no proof of the complete replay.
+    /// The error, if the replay could not be recorded on the cluster that has the rescue topic.
     #[serde(skip)]
     pub missing_receipt: Option<String>,
 }
 
 impl ReplaySummary {
-    /// The wire format starts with a zero byte and a schema id of four bytes.
+    /// Notes whether a key or value looks like the wire format of a schema registry, which starts
+    /// with a zero byte and a schema id of four bytes.
     pub(super) fn note_payload(&mut self, payload: Option<&[u8]>) {
         self.may_have_schema_ids |= matches!(payload, Some([0, _, _, _, _, ..]));
     }
@@ -78,8 +83,8 @@ pub struct ConcurrentlyWrittenKey {
     pub offset: i64,
 }
 
-/// Counts the reads of rescued records. A replay reads each record twice: first to survey its
-/// partition, and then to send it.
+/// Counts the reads of saved records. A replay reads each record twice: first to check for risks
+/// (`surveyed`), and then to send or skip it (`handled`).
 #[derive(Debug, Default)]
 pub struct Progress {
     records: AtomicU64,

@@ -1,6 +1,7 @@
-//! Samples the active topic to warn before a replay of rescued records surprises its consumers: the
-//! replay's transactions may add the topic's first transaction markers, or an application may have
-//! produced the same records again since the failover.
+//! Samples the active topic before a *replay*, which sends it the records that were saved in a
+//! rescue topic after a failover. The samples warn of two surprises for consumers: the replay's
+//! transactions may add the topic's first transaction markers, or an application may have produced
+//! the same records again since the failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,8 @@ pub(super) async fn has_markers(target: &ClusterTopic) -> Result<bool, ReplayErr
             .read(start..bounds.stable, ReadCommitted)
             .sparing();
 
-        // A single batch proves nothing, because it can be the control record of a failover.
+        // A single transactional batch proves nothing, because it can be the control record that
+        // truemirror wrote during a failover.
         let mut transactional = 0_usize;
         while let Some(batch) = reader.next().await? {
             transactional += usize::from(batch.transactional);
@@ -48,8 +50,9 @@ pub(super) async fn has_markers(target: &ClusterTopic) -> Result<bool, ReplayErr
 
 /// True if an application has written most of the first rescued records to the active topic again.
 ///
-/// A group repeats its lost output right after the failover. Output that differs from run to run is
-/// not recognised, and nor is any after a replay has begun, whose records look the same.
+/// An application that reprocesses its input writes its lost output again right after the failover,
+/// so the search starts there. Output that differs from run to run is not recognised. Once a replay
+/// has begun the result is always false, because replayed records would look the same.
 #[boxed]
 pub async fn are_produced_again(
     rescue: &ClusterTopic,

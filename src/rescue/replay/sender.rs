@@ -1,6 +1,7 @@
-//! The transactional producer of a replay: sends the rescued records of one partition to the active
-//! cluster. Each transaction also writes its progress to the journal topic, so that an interrupted
-//! replay resumes without duplicates.
+//! The transactional producer of a *replay*, which sends the records of a rescue topic (saved
+//! before a repair removed them) to the active cluster, one partition at a time. Each transaction
+//! also writes its progress to a journal topic, so that an interrupted replay resumes without
+//! duplicates.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub(super) struct Session<'r> {
 }
 
 impl Session<'_> {
-    /// Fences each earlier replay into this topic.
+    /// Initializes the topic's transactional ID, which fences every earlier replay into this topic.
     pub(super) async fn take_producer(
         site: &NamedCluster,
         topic: &str,
@@ -43,7 +44,7 @@ impl Session<'_> {
         )
         .await
     }
-    /// Commits the open transaction together with its entry.
+    /// Adds a journal entry for `step` to the open transaction, and commits it.
     pub(super) async fn commit(&mut self, step: Step) -> Result<(), ReplayError> {
         let records = [Entry::new(&self.route.target, self.rescue, step).record()];
         let journal = self.journal.partition(0);
@@ -70,7 +71,8 @@ struct Transaction {
 pub(super) struct Sender<'s, 'r> {
     session: &'s mut Session<'r>,
     index: i32,
-    /// The origin of the queued records, if it is not the rescue topic of the session.
+    /// The first rescue topic that held the queued records, if they were replayed once, lost in
+    /// another failover and saved again. Otherwise `None`.
     pub(super) origin: Option<&'s str>,
     batcher: Batcher,
     open: Transaction,
@@ -93,7 +95,7 @@ impl<'s, 'r> Sender<'s, 'r> {
         self.session.producer.producer_id()
     }
 
-    /// Returns the transactions since the last call.
+    /// Returns what has been committed since the last call.
     pub(super) fn take_committed(&mut self) -> Committed {
         std::mem::take(&mut self.committed)
     }
@@ -116,7 +118,8 @@ impl<'s, 'r> Sender<'s, 'r> {
         self.open.batches >= BATCHES_OF_TRANSACTION || self.open.begun_at.is_some_and(is_old)
     }
 
-    /// Sends the queued records, and records that the rescue partition is done below `position`.
+    /// Sends the queued records and commits them, with a journal entry that the rescue partition is
+    /// done below `position`.
     pub(super) async fn flush(&mut self, position: i64) -> Result<(), ReplayError> {
         if let Some(batch) = std::mem::take(&mut self.batcher).finish() {
             self.send(&batch).await?;
@@ -124,8 +127,8 @@ impl<'s, 'r> Sender<'s, 'r> {
         self.commit(position).await
     }
 
-    /// Unblocks read_committed consumers after an error. If this fails too, the coordinator aborts
-    /// the transaction when it times out.
+    /// Aborts the open transaction after an error, to unblock read_committed consumers. If this
+    /// fails too, Kafka's transaction coordinator aborts it when it times out.
     pub(super) async fn abort(&mut self) {
         self.session.producer.abort().await.ok();
     }
@@ -155,8 +158,8 @@ impl<'s, 'r> Sender<'s, 'r> {
         Ok(())
     }
 
-    /// The broker rejects a batch as a whole. So each rejection halves the batch, until it is
-    /// accepted or is a single record.
+    /// Sends the records. A broker rejects a batch as a whole, so each rejection halves the batch,
+    /// until it is accepted or is a single record.
     async fn send(&mut self, mut unsent: &[Record]) -> Result<(), ReplayError> {
         let mut most_records = unsent.len();
         let mut codec = Codec::None;
@@ -172,11 +175,12 @@ impl<'s, 'r> Sender<'s, 'r> {
                 Err(ProducerError::BatchRefused { .. }) if batch.len() > 1 => {
                     most_records = batch.len() / 2;
                 }
-                // The producer of a record that is too large may have compressed it.
+                // The record may only have fit originally because its producer compressed it, so
+                // try compression.
                 Err(error) if is_too_large(&error) && codec == Codec::None => codec = Codec::Gzip,
                 Err(error) if is_too_large(&error) && codec == Codec::Gzip => codec = Codec::Zstd,
                 Err(refusal @ ProducerError::BatchRefused { code, .. }) => {
-                    // The records before this one are committed, and the next run begins with it.
+                    // Commit the records before this one, so that the next replay begins with it.
                     self.commit(first.offset).await?;
                     return Err(ReplayError::RecordRefused {
                         target: self.session.route.target.partition(self.index),

@@ -1,5 +1,6 @@
-//! Checks the active topic before rescued records are replayed to it: truemirror must have the
-//! required permissions, and the topic's retention must not delete the old records right away.
+//! Checks the active topic before a *replay* sends it the records that were saved in a rescue topic
+//! after a failover. truemirror must have the required permissions, and the topic's retention must
+//! not delete the old records right away.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::place::ClusterTopic;
 /// The topic configs that affect a replay.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetConfigs {
-    /// `None` unless the topic is compacted.
+    /// How long the topic keeps tombstones; `None` unless it is compacted.
     pub(super) tombstones_kept: Option<Duration>,
     pub(super) has_append_time: bool,
     pub(super) retention: Option<Retention>,

@@ -101,8 +101,9 @@ struct Probe {
     takeover_support: Support,
 }
 
-/// Reads the cluster's brokers and topics, and finds out whether an authorizer may hide topics.
-/// Different security settings may fix the inner error, but not the outer one.
+/// Reads the cluster's brokers and topics, and finds out whether an authorizer may hide topics. The
+/// inner error is a failed connection, which other security settings may fix. The outer error is an
+/// invalid address.
 async fn probe(
     name: &ClusterName,
     servers: &[Address],

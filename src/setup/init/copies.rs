@@ -16,7 +16,8 @@ use super::draft::{Detected, Draft, user_topics};
 use super::text::shortened;
 use super::{InitError, print};
 
-/// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
+/// Time limit for comparing one mirror's existing copies with their originals. The comparison takes
+/// longer the more topics there are.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum number of topics that are listed individually.
@@ -123,14 +124,17 @@ fn report_dropped(
     ))
 }
 
-/// The lines for topics that both clusters have, from the rows of a plan. A pair has a
-/// `start_advice`, which ends with a command that still needs its topics.
+/// Returns the lines that say which of `topics`, which both clusters have, can be reused. `rows`
+/// are the result of `truemirror plan`. `start_advice` is given only for a pair (mirrors in both
+/// directions), which does not start such topics automatically. It ends with a command, to which
+/// this function appends the topics.
 fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<String> {
     let mut waiting = Vec::new();
     let mut continued = Vec::new();
     let mut others = Vec::new();
 
-    // If a cluster did not respond, its row is the only one.
+    // If a cluster did not respond, the plan has only one row, about that cluster. It then applies
+    // to every topic.
     let silent = rows.iter().find(|row| row.is_about_cluster());
     for &topic in topics {
         let mut rows_of_topic = rows.iter().filter(|row| row.is_about_topic(topic));
@@ -172,7 +176,7 @@ fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<St
     lines
 }
 
-/// The names that the topics of a mirror have at the destination.
+/// Returns the names that the topics of a mirror have at the destination.
 pub(super) fn copy_names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
     let filter = &mirror.topics.filter;
     let selector = TopicSelector::new(&mirror.name, filter);

@@ -1,6 +1,8 @@
-//! The sentences that explain what `truemirror init` has decided: the repair policy, the write
-//! fence, ACL sync and the handling of new topics. The same text appears as comments in the
-//! generated file and in the summary on the screen.
+//! The sentences that explain what `truemirror init` has decided: the *repair* policy (what happens
+//! to a standby topic that has diverged), the *write fence* (ACLs that keep producers off the
+//! standby), ACL sync and the handling of new topics. The same text appears as comments in the
+//! generated file and in the summary on the screen. A *pair* is a configuration with mirrors in
+//! both directions.
 
 use std::collections::BTreeSet;
 
@@ -43,8 +45,8 @@ pub(super) fn repair_without_pair(destination: &Detected) -> Repair {
     }
 }
 
-/// A write fence is an ACL, so it needs an authorizer. In a pair, either cluster can be the
-/// standby.
+/// True if the configuration gets a write fence. That is an ACL, so it needs an authorizer. In a
+/// pair, either cluster can be the standby, so one authorizer is enough.
 pub(super) fn has_write_fence(draft: &Draft, destination: &Detected) -> bool {
     if draft.settings.is_pair {
         return draft.source.has_acls() || destination.has_acls();
@@ -121,8 +123,9 @@ pub(super) fn new_topics(draft: &Draft) -> String {
     }
 }
 
-/// A warning about the takeover port; `None` without takeovers, or if client certificates protect
-/// it.
+/// Returns a warning about the port on which truemirror serves the other brokers while it briefly
+/// joins the cluster as a broker (a takeover). `None` if takeovers are not configured, or if client
+/// certificates protect the port.
 pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     let name = &cluster.name;
     let keys = cluster.takeover.as_ref()?;
@@ -137,7 +140,7 @@ pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     })
 }
 
-/// The lines for the screen.
+/// Returns the summary of all decisions for the screen.
 pub(super) fn summary(drafts: &[Draft], destination: &Detected) -> String {
     let repair_lines = |cluster: &Detected, Repair { policy, effect }| {
         format!(

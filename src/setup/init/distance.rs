@@ -1,5 +1,6 @@
 //! The step of `truemirror init` that warns if the latency to the source is too high for
-//! `limits.memory`. It does not raise the limit itself, because containers are sized by it.
+//! `limits.memory`: a distant source needs more data in flight for the same throughput. It does not
+//! raise the limit itself, because operators size their containers by it.
 
 use truemirror_config::{Config, Mirror};
 use truemirror_inventory::Endpoint;
@@ -9,7 +10,8 @@ use truemirror_preflight::survey::distance::measure;
 use super::names::ClusterName;
 use super::{InitError, print};
 
-/// Prints nothing if the limit is enough, or if the source does not respond.
+/// Measures the latency and prints the warning. Prints nothing if the limit is enough, or if the
+/// source does not respond.
 pub(super) async fn report(
     config: &Config,
     mirror: &Mirror,

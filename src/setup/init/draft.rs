@@ -25,15 +25,18 @@ pub(super) struct Detected {
     pub(super) metadata: Arc<Metadata>,
     /// Kafka's name of the security protocol.
     pub(super) protocol: &'static str,
-    /// The principal, if the broker does not map it.
+    /// The principal of our credentials, assuming that the broker has no rules that map it to
+    /// another name.
     pub(super) principal: String,
     pub(super) acl_support: AclSupport,
     /// The permissions of these credentials come from an IAM policy.
     pub(super) has_iam: bool,
-    /// Also false if the brokers' configs cannot be read.
+    /// The brokers have tiered storage enabled. False if their configs cannot be read.
     pub(super) has_tiered_storage: bool,
+    /// Whether truemirror could join this cluster as a broker.
     pub(super) takeover_support: Support,
-    /// `None` if truemirror works without the controllers of this cluster.
+    /// The settings with which truemirror may briefly join this cluster as a broker (a takeover).
+    /// `None` if truemirror works without access to its controllers.
     pub(super) takeover: Option<TakeoverKeys>,
 }
 
@@ -87,7 +90,7 @@ impl Detected {
 pub(super) struct Draft {
     pub(super) name: String,
     pub(super) source: Detected,
-    /// Patterns.
+    /// The regular expressions for `mirror.topics.include`.
     pub(super) topics: Vec<String>,
     pub(super) settings: Settings,
     /// The prefix that MirrorMaker 2 gives its replicated topics.
@@ -105,8 +108,10 @@ pub(super) struct Settings {
     pub(super) groups: Vec<String>,
     pub(super) groups_exclude: Vec<String>,
     pub(super) groups_seconds: Option<u32>,
+    /// The configuration has mirrors in both directions, for failback.
     pub(super) is_pair: bool,
     pub(super) is_migration: bool,
+    /// Mirroring skips the existing records (`mirror.topics.start = "latest"`).
     pub(super) starts_at_end: bool,
     pub(super) copies_acls: bool,
     pub(super) prefix: Option<String>,

@@ -116,7 +116,8 @@ fn create(path: &Path, mode: u32) -> io::Result<File> {
     Ok(file)
 }
 
-/// Writes to a temporary file and renames it, because a running truemirror reloads a changed file.
+/// Writes to a temporary file and renames it, because a running truemirror reloads a changed file
+/// and must not see it half written.
 fn write(draft: &Path, path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let written = create(draft, mode)
         .and_then(|mut file| file.write_all(text.as_bytes()))

@@ -1,6 +1,7 @@
 //! The step of `truemirror init` that prints how long a new mirror will take to *fill* the source's
-//! offsets that have no record (expired or compacted away), as identical offsets require.
-//! `survey::cost` computes the estimate.
+//! offsets that have no record (expired or compacted away). The destination's log must be advanced
+//! past these offsets too, so that all records keep their offsets. `survey::cost` computes the
+//! estimate.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of topics that are listed individually.
 const SHOWN_TOPICS: usize = 10;
 
-/// Prints nothing if the time is negligible.
+/// Prints the estimate, unless the time is negligible.
 pub(super) async fn report(
     config: &Config,
     mirror: &Mirror,
@@ -43,7 +44,7 @@ pub(super) async fn report(
     ))
 }
 
-/// `None` if a cluster does not respond.
+/// Estimates the time for each topic. `None` if a cluster does not respond.
 async fn estimate_costs(config: &Config, mirror: &Mirror) -> Option<Costs> {
     let source = connect(Endpoint::source(config, mirror)).await.ok()?;
     let Ok(destination) = connect(Endpoint::destination(config)).await else {
@@ -70,7 +71,7 @@ async fn estimate_costs(config: &Config, mirror: &Mirror) -> Option<Costs> {
     Some(costs)
 }
 
-/// Topics that would fail come first, then the slowest.
+/// Formats the estimate. Topics that would fail come first, then the slowest.
 fn lines_of(costs: Costs) -> Vec<String> {
     let mut topics = costs.topics;
     topics.retain(|cost| cost.is_notable());
@@ -90,7 +91,8 @@ fn lines_of(costs: Costs) -> Vec<String> {
 
     let (total, faster) = costs.total.map(|total| (total.found, total.faster)).unzip();
     lines.extend(total);
-    // The remedy for a topic that would fail already includes the faster method.
+    // Suggest a faster fill method only if no topic would fail, because the remedy for such a topic
+    // already mentions it.
     let remedy = topics.into_iter().find_map(|cost| cost.refusal);
     lines.extend(remedy.or_else(|| faster.flatten()));
     lines.extend(costs.unreadable.map(|error| error.found));

@@ -221,7 +221,9 @@ pub(super) fn draft(
     })
 }
 
-/// Decides on the controllers of each cluster that can be the standby.
+/// Decides, for each cluster that can be the standby, whether truemirror gets access to its KRaft
+/// controllers. With that it can briefly join the cluster as a broker, to skip offsets or truncate
+/// a log.
 pub(super) async fn choose_controllers(
     drafts: &mut [Draft],
     destination: &mut Detected,
@@ -243,7 +245,7 @@ pub(super) async fn choose_controllers(
     Ok(())
 }
 
-/// The expressions for `mirror.topics.include`.
+/// Chooses the regular expressions for `mirror.topics.include`.
 fn choose_topics(
     mirror: &Requested,
     source: &Detected,

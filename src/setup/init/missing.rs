@@ -91,14 +91,16 @@ impl Missing<'_> {
         self.ask_for_pem_key()
     }
 
-    /// The keys of `[destination.takeover.tls]`.
+    /// Prompts for `[destination.takeover.tls]`: the certificate that truemirror presents to the
+    /// other brokers while it briefly joins the cluster as a broker.
     pub(super) fn ask_for_server_certificate(&mut self) -> Result<(), InitError> {
         let question = "Certificate file for that host, trusted by the brokers (PEM)";
         self.ask_for_key("cert_file", question, None)?;
         self.ask_for_pem_key()
     }
 
-    /// The keys of `[destination.takeover.sasl]`.
+    /// Prompts for `[destination.takeover.sasl]`: the inter-broker credentials for the time in
+    /// which truemirror acts as a broker.
     pub(super) fn ask_for_broker_login(&mut self) -> Result<(), InitError> {
         self.ask_for_key("username", "Username for inter-broker authentication", None)?;
         self.ask_for_password("password_file", "Password for this user", "password")
@@ -117,7 +119,8 @@ impl Missing<'_> {
         self.ask_for_password("key_password_file", "Private key password", "key-password")
     }
 
-    /// The earlier answer for one of `keys`: of this cluster, or else of the other.
+    /// Returns the earlier answer for one of `keys`: the one for this cluster, or else the one for
+    /// the previous cluster.
     fn earlier_answer(&self, keys: &[&str]) -> Option<String> {
         let tables = [&*self.keys, self.previous_keys].into_iter();
         let mut answers =

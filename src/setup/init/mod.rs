@@ -94,7 +94,7 @@ pub enum InitError {
         /// Its id.
         id: Arc<str>,
     },
-    /// There is nothing to include.
+    /// No topics were specified, and none are visible on the source.
     #[error(
         "no topics are visible on the active cluster: specify them with --topics, or include all \
          with --topics '.*'"
@@ -183,7 +183,8 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     files.remove_unused(&text).map_err(refused)?;
     files.write_config(&text, exists).map_err(refused)?;
 
-    // The comparison of existing copies and the check can quote records.
+    // Apply `log.hide_records` now, because the comparison of existing copies and the check can
+    // quote records in their output.
     hide_records(config.log.hide_records);
     report_mirrors(path, &config, &drafts, &destination).await?;
     if let Some(from) = args.from.first() {
@@ -200,7 +201,9 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     Ok(wants_check.then_some(config))
 }
 
-/// Reads `text` as the process at each site will.
+/// Parses `text` as the truemirror process at each site will. A site is a cluster with its
+/// processes. There are two for a pair (mirrors in both directions), and otherwise only the
+/// destination.
 fn sites<'a>(
     path: &Path,
     text: &str,
@@ -231,7 +234,8 @@ async fn report_mirrors(
 ) -> Result<(), InitError> {
     for (mirror, draft) in config.mirrors.iter().zip(drafts) {
         let topics = counted(copies::copy_names(mirror, draft).len(), "topic");
-        // Without a pair, commands need the name of the mirror.
+        // Commands need the mirror's name only if there is no mirror in the opposite direction, so
+        // it is shown only then.
         let subject = if draft.settings.is_pair {
             format!(
                 "{} is active, {} is its standby",
@@ -259,7 +263,8 @@ async fn report_mirrors(
     Ok(())
 }
 
-/// Prints what becomes of the copies and of the file of MirrorMaker 2.
+/// Prints what becomes of the topics that MirrorMaker 2 has replicated, and whether its
+/// configuration file is still needed.
 async fn report_import(
     login_file: &Path,
     config: &Config,

@@ -59,14 +59,17 @@ impl<'a> Negotiation<'a> {
         })
     }
 
-    /// Without a terminal, a missing setting that only the operator can supply is an error.
+    /// Adjusts the settings after a failed connection, and says what to try next. Without a
+    /// terminal, a missing setting that only the operator can supply is an error.
     pub(super) fn after_failure(
         &mut self,
         error: ClusterError,
         prompt: Option<&Prompt>,
         files: &mut Files,
     ) -> Result<Next, InitError> {
-        // The file of a password that was typed a moment ago means nothing to the operator.
+        // The error message can name the files of these settings. In a terminal they are left out:
+        // `init` itself has just created the password file, so its name means nothing to the
+        // operator.
         let security = match prompt {
             Some(_) => Security::default(),
             None => self.security()?,
@@ -142,7 +145,7 @@ impl<'a> Negotiation<'a> {
         Ok(true)
     }
 
-    /// `plain_error` is the error of an earlier try without TLS.
+    /// Describes a failed connection. `plain_error` is the error of an earlier try without TLS.
     fn failure_text(&self, error: &ClusterError, plain_error: Option<&ClusterError>) -> String {
         let name = &self.peer.name;
         let reason = match (error.kind(), plain_error) {
@@ -162,7 +165,8 @@ impl<'a> Negotiation<'a> {
     }
 }
 
-/// The error without the role of the cluster, which the caller knows by a better name.
+/// Returns the error's text without "source" or "destination", because the caller has a better name
+/// for the cluster.
 fn cause(error: &ClusterError) -> String {
     match error {
         ClusterError::Connect { source, .. } => chain(source.decisive()).to_string(),

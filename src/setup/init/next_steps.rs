@@ -1,5 +1,7 @@
 //! Builds the "Next steps" text at the end of `truemirror init`: the commands that grant
-//! permissions, check the clusters and start the daemon, and the address of each status page.
+//! permissions, check the clusters and start the daemon, and the address of each status page. A
+//! *site* is a cluster with the truemirror process beside it. A *pair* has mirrors in both
+//! directions, and so two sites.
 
 use std::path::Path;
 
@@ -43,7 +45,8 @@ pub(super) fn next_steps(
     };
 
     let mut steps = Vec::from_iter(grants(&file, drafts, destination));
-    // Only the check of a site itself tests its controllers.
+    // Access to a cluster's KRaft controllers is tested only by a check that runs at its own site.
+    // So a pair that uses controllers is checked at both sites.
     let is_pair = sites.len() > 1;
     let checks_each_site = is_pair && sites.iter().any(|site| site.cluster.takeover.is_some());
     if !checks_each_site {
@@ -96,7 +99,8 @@ pub(super) fn next_steps(
     out
 }
 
-/// `None` if no cluster has an authorizer. `file` is quoted for the shell.
+/// Returns the step that grants truemirror its permissions; `None` if no cluster has an authorizer.
+/// `file` is quoted for the shell.
 fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> {
     let clusters = drafts
         .iter()
@@ -109,8 +113,10 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
         return None;
     }
 
-    // A pair gets the permissions for a write fence without a flag. A copy with a prefix is not
-    // meant to replace its original. The flag also reveals the topics that a migration leaves out.
+    // `--for switch` adds the permissions for a planned move to the standby, such as for the ACLs
+    // that block producers. A pair gets those without the flag. A copy with a topic prefix does not
+    // need them, because it is not meant to replace its original. A migration always gets the flag,
+    // because it also reveals the topics that the migration leaves out.
     let needs_flag = |draft: &Draft| {
         let settings = &draft.settings;
         settings.is_migration || (!settings.is_pair && settings.prefix.is_none())
@@ -122,7 +128,8 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
     };
     let start = format!("truemirror check --config {file} --grants{purpose}");
 
-    // --side cannot choose one of several sources.
+    // With several mirrors, print one command for all clusters, because --side cannot choose one of
+    // several sources.
     let [draft] = drafts else {
         return Some(Step {
             text:
@@ -143,7 +150,8 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
         let name = &cluster.name;
         let word = quoted(&name.word());
         let mut command = format!("{start} --side {word}");
-        // Only a site's own configuration has its credentials for the controllers.
+        // The credentials for a cluster's controllers are only in its own `[site]` section, so
+        // select it.
         if draft.settings.is_pair && cluster.takeover.is_some() {
             command.push_str(&format!(" --site {word}"));
         }

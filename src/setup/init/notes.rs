@@ -13,7 +13,7 @@ pub(super) enum Importance {
 #[derive(Debug)]
 struct Note {
     weight: Importance,
-    /// Keys, lines or connectors.
+    /// What the note is about: settings, lines or connectors.
     subjects: Vec<String>,
     reason: String,
 }

@@ -1,7 +1,7 @@
-//! When `truemirror init` replaces MirrorMaker 2 with a pair, this computes the patterns that
-//! exclude MirrorMaker's prefixed topics. The reverse mirror selects topics on the standby with the
-//! same patterns, so it would otherwise treat `east.orders` as a new topic and mirror it into the
-//! production cluster.
+//! When `truemirror init` replaces MirrorMaker 2 with a pair (mirrors in both directions), this
+//! computes the patterns that exclude MirrorMaker's prefixed topics. Both mirrors select topics
+//! with the same patterns. So the reverse mirror would otherwise treat `east.orders` on the standby
+//! as a new topic, and mirror it into the production cluster.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use super::draft::user_topics;
 pub(super) fn patterns(prefix: &str, source: &Metadata, destination: &Metadata) -> Vec<String> {
     let originals = user_topics(source);
 
-    // One pattern also covers the copies that MirrorMaker 2 makes until it is stopped. It must
-    // exclude no original: neither an existing `eu.sales`, nor a future `europe` for the prefix
-    // `eu`.
+    // Prefer a single `prefix.*` pattern, which also covers the copies that MirrorMaker 2 makes
+    // until it is stopped. But it must not exclude an original topic, such as an existing
+    // `eu.sales` for the prefix `eu.`, or a future `europe` for the prefix `eu`.
     let has_separator = prefix.ends_with(['.', '_', '-']);
     if has_separator && !originals.keys().any(|name| name.starts_with(prefix)) {
         return vec![format!("{}.*", literal(prefix))];

@@ -24,7 +24,7 @@ use super::security::Keys;
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) destination: Given,
-    /// At least one.
+    /// The mirrors to configure. There is at least one.
     pub(super) mirrors: Vec<Requested>,
     /// Settings of MirrorMaker 2 without an equivalent.
     pub(super) notes: Notes,
@@ -38,7 +38,7 @@ pub(super) struct Request {
 pub(super) struct Requested {
     pub(super) name: Option<String>,
     pub(super) source: Given,
-    /// Patterns.
+    /// The regular expressions for `mirror.topics.include`.
     pub(super) topics: Vec<String>,
     pub(super) settings: Settings,
     /// The prefix that MirrorMaker 2 gives its replicated topics.
@@ -73,7 +73,8 @@ fn request_from_arguments(args: &InitArgs, topics: Vec<String>) -> Request {
     }
 }
 
-/// `path` is the first file of MirrorMaker 2, and `topics` are the patterns of `--topics`.
+/// Builds the request from the MirrorMaker 2 files. `path` is the first of them, and `topics` are
+/// the patterns of `--topics`.
 fn request_from_import(
     args: &InitArgs,
     path: &Path,
@@ -208,7 +209,8 @@ fn servers_of_properties_file(keys: &Keys) -> Option<Servers> {
     Servers::parse(&resolved(properties.get(&key)?, &properties)).ok()
 }
 
-/// Points at `file` for the security of the cluster, or notes why its keys are not used.
+/// Makes the cluster's security settings refer to the properties file `file`. If they come from
+/// elsewhere or are not needed, warns that those in the file are unused.
 fn add_security(given: &mut Given, cluster: &Cluster, file: &Path, notes: &mut Notes) {
     let cause = if !given.keys.is_empty() {
         "its security settings come from an argument or a Strimzi field"

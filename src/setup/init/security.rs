@@ -151,7 +151,7 @@ impl Keys {
         }
     }
 
-    /// The lines of the table.
+    /// Returns the settings as lines of TOML.
     pub(super) fn lines(&self) -> String {
         let mut lines = String::new();
         if self.given.is_some() || self.properties_file().is_none() {
@@ -160,7 +160,7 @@ impl Keys {
         lines + &self.entry_lines()
     }
 
-    /// The lines without the protocol.
+    /// Like `lines`, but without the protocol.
     pub(super) fn entry_lines(&self) -> String {
         let mut lines = String::new();
         for (name, text) in &self.entries {
@@ -175,7 +175,7 @@ impl Keys {
         lines
     }
 
-    /// The table as the program reads it; `flag` is its name in messages.
+    /// Parses the settings as the configuration loader would. `flag` names them in error messages.
     pub(super) fn security(&self, flag: &str) -> Result<Security, ConfigErrors> {
         Security::parse(flag, &self.lines())
     }
@@ -252,7 +252,7 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
     }
 }
 
-/// The setting with the file that cannot be used.
+/// Returns the TLS setting whose file cannot be used.
 fn unusable_file(keys: &Keys) -> Option<MissingSetting> {
     Some(match UnusablePart::of(&keys.security("").ok()?.tls?) {
         UnusablePart::Ca => MissingSetting::CaChoice,
@@ -261,8 +261,8 @@ fn unusable_file(keys: &Keys) -> Option<MissingSetting> {
     })
 }
 
-/// The safest mechanism with a password among those that a broker offers. The released
-/// [`LoginError`] has their names only as one text.
+/// Returns the safest password-based mechanism among those that a broker offers. They come as one
+/// string, because that is how the public [`LoginError`] has them.
 fn safest_mechanism(offered: &str) -> Option<&'static str> {
     let names: Vec<&str> = offered.split([',', ' ']).collect();
     MECHANISMS.into_iter().find(|name| names.contains(name))

@@ -1,5 +1,10 @@
 //! Generates the site-specific parts of the configuration file that `truemirror init` writes: the
-//! repair policy, controller access for takeovers, and ports. `text` assembles the whole file.
+//! policy for a standby topic that has diverged, controller access for takeovers, and ports. `text`
+//! assembles the whole file.
+//!
+//! A *site* is a cluster with the truemirror process beside it, and a *pair* has mirrors in both
+//! directions. In a *takeover*, truemirror briefly joins a cluster as a broker to skip offsets or
+//! truncate a log.
 
 use truemirror_config::{HTTP_BIND, LISTENER_BIND};
 
@@ -76,7 +81,8 @@ fence_standby = {has_fence}
     )
 }
 
-/// A migration ends before copies of deleted topics pile up, so it keeps them.
+/// Returns the setting that limits how long the standby keeps its copy of a deleted topic. A
+/// migration gets none and keeps them all, because it ends before they pile up.
 const fn keep_deleted_lines(draft: &Draft) -> &'static str {
     if draft.settings.is_migration {
         return "";

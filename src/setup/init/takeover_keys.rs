@@ -9,8 +9,8 @@ use truemirror_takeover::probes::BrokerSecurity;
 use super::security::Keys;
 use crate::quoting::list;
 
-/// The only key of the flag that is not written to the file, because the daemon reads it from the
-/// brokers.
+/// The only setting of `--destination-takeover` and `--source-takeover` that is not written to the
+/// file, because the daemon reads it from the brokers.
 pub(super) const PROTOCOL_KEY: &str = "inter_broker_protocol";
 
 pub(super) const PROTOCOLS: &str = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
@@ -30,7 +30,8 @@ pub(super) struct TakeoverKeys {
 }
 
 impl TakeoverKeys {
-    /// Takes the `KEY=VALUE` pairs of the flag. [`Self::parsed`] finds unknown keys.
+    /// Takes the `KEY=VALUE` pairs of such a command-line flag. Unknown keys are rejected only
+    /// later, by [`Self::parsed`].
     pub(super) fn new(pairs: &[(String, String)]) -> Result<Self, String> {
         let mut keys = Self::default();
         let mut security = Vec::new();
@@ -83,7 +84,7 @@ impl TakeoverKeys {
         lines
     }
 
-    /// The table as the program reads it; `flag` is its name in messages.
+    /// Parses the settings as the configuration loader would. `flag` names them in error messages.
     pub(super) fn parsed(&self, flag: &str) -> Result<Takeover, ConfigErrors> {
         truemirror_config::parse_takeover(flag, &self.lines(""))
     }

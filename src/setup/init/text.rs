@@ -22,7 +22,8 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
         .map(|(id, node)| format!("{id} at {}", node.address))
         .collect();
 
-    // A pair has these keys in the table of each site.
+    // The takeover settings let truemirror join a cluster as a broker. In a pair (mirrors in both
+    // directions), each cluster has them in its own `[site]` section instead.
     let is_pair = mirrors.iter().any(|draft| draft.settings.is_pair);
     let takeover = if is_pair {
         String::new()
@@ -133,7 +134,7 @@ fn name_line(cluster: &Detected) -> String {
     lines([("name", cluster.name.chosen.as_deref().map(value))])
 }
 
-/// The table is a comment if the ACLs are not copied.
+/// Returns the `[mirror.acls]` section, which is commented out if ACLs are not synced.
 fn acl_table(draft: &Draft, destination: &Detected) -> String {
     let decision = decisions::acls(draft, destination);
     let mark = if draft.settings.copies_acls { "" } else { "# " };
@@ -148,7 +149,8 @@ fn lines<'k>(keys: impl IntoIterator<Item = (&'k str, Option<String>)>) -> Strin
         .collect()
 }
 
-/// An invalid pattern matches nothing. Parsing the configuration reports it later.
+/// Compiles a topic filter. An invalid pattern matches nothing here, and is reported later, when
+/// the configuration is parsed.
 pub(super) fn filter(include: &[String], exclude: &[String]) -> TopicFilter {
     let compile = |texts: &[String]| {
         let mut patterns = NamePatterns::default();
@@ -179,7 +181,7 @@ fn included(draft: &Draft) -> String {
     let source = &draft.source.metadata;
     let name_filter = filter(&draft.topics, &draft.settings.exclude);
 
-    // A map of topics for each pattern, because a pattern can be listed twice.
+    // Keyed by topic name, so that a pattern that is given twice does not count its topics twice.
     let mut by_pattern: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
     for (name, topic) in TopicSelector::new(&draft.name, &name_filter).selected(source) {
         for text in name_filter.include.matching(name) {
@@ -336,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mirror_has_its_own_settings() {
+    fn each_mirror_in_the_generated_file_has_its_own_settings() {
         let texts = |text: &str| vec![text.to_owned()];
         let draft = |name: &str, settings| Draft {
             name: name.to_owned(),
@@ -375,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_without_topics_is_explained() {
+    fn a_source_without_visible_topics_gets_a_note_on_whether_acls_may_hide_them() {
         let mut source = found("eu", "one", &[("__consumer_offsets", 1)]);
         let why = source.no_topics_note().unwrap();
         assert!(

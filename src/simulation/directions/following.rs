@@ -1,12 +1,14 @@
-//! Model-checks `truemirror follow`, which points a shared address at the active cluster of a pair.
-//! It extends the parent module's search over all orders of events with a *follower* that may poll
-//! either site at any moment. The sites' answers and the follower are the real code. The
-//! invariants:
+//! Model-checks `truemirror follow`, which points a shared address at the active one of two
+//! clusters that are mirrored in both directions (a *pair*). It extends the parent module's search
+//! over all orders of events with a *follower*, the process of that command. The follower may poll
+//! either *site* (a cluster with its truemirror process) at any moment. The sites' answers and the
+//! follower are the real code. The invariants:
 //!
-//! 1. A site names its own cluster only while that is writable and has no recorded fence.
+//! 1. A site names its own cluster as active only while that is writable, and has no ACL of
+//!    truemirror that blocks producers.
 //! 2. The follower never returns to an older choice.
 //! 3. Once the daemons have nothing left to do, it points at the cluster of the operator's last
-//!    switch or failover, or reports a conflict.
+//!    switch or failover, or reports a conflict (both clusters were made active).
 //! 4. Once the operator has resolved all conflicts, it points at that cluster.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
@@ -26,7 +28,7 @@ const GOES_BACK: &str = "the follower returns to an older choice";
 const ENDS_ELSEWHERE: &str = "the follower ends at the wrong cluster, and reports no conflict";
 const STAYS_IN_CONFLICT: &str = "the follower does not reach the cluster that ended a conflict";
 
-/// A skew that exceeds the time of all commands.
+/// A clock skew that is larger than the time that all switches and failovers take together.
 const SKEW_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,15 +47,16 @@ struct Followed {
     world: World,
     follower: Follower<usize>,
     started_ms: [i64; 2],
-    /// The site whose switch has not stopped the topic yet.
+    /// The target site of a switch that has begun but has not yet stopped mirroring the topic.
     switching_to: Option<usize>,
     switches_to_abort: u8,
     state_topics_to_lose: u8,
     has_lost_state_topic: bool,
-    /// The cluster of each of the operator's choices, beginning with the follower's.
+    /// The clusters that the operator has made active, in order, from the one that the follower
+    /// points at now.
     choices: Vec<usize>,
-    /// Two commands that did not know of each other are ordered only by the clocks, which are
-    /// skewed.
+    /// Two switches or failovers ran without knowing of each other, so only the sites' clocks order
+    /// them, and those are skewed.
     has_misleading_clocks: bool,
 }
 
@@ -103,7 +106,8 @@ impl Followed {
         let answers = Vec::from_iter(sites.iter().filter_map(|site| self.answer(*site)));
         for SiteAnswer { site, answer } in &answers {
             let own = &self.world.sites[*site];
-            // Without its record, nothing tells a fence from an administrator's ACL.
+            // Once the state topic is lost, the site cannot tell its own ACL that blocks producers
+            // from an administrator's ACL.
             let has_fence = own.is_fenced && !self.has_lost_state_topic;
             if answer.state == State::Active(*site) && (has_fence || own.stored.is_unfinished()) {
                 return Err(NAMES_UNWRITABLE);
@@ -128,7 +132,8 @@ impl Followed {
         self.started_ms[site] = self.world.clock_ms(site) + 1;
     }
 
-    /// `None` if the step is not possible.
+    /// Returns the state after this step, or the invariant that it violates. `None` if the step is
+    /// not possible.
     fn after(&self, site: usize, step: Step) -> Option<Result<Self, &'static str>> {
         let mut next = self.clone();
         match step {
@@ -150,7 +155,8 @@ impl Followed {
         Some(Ok(next))
     }
 
-    /// The parent module's search checks the invariants of the pair.
+    /// Applies an event of the parent module's model. Violations of that model's invariants are
+    /// ignored here, because its own search checks them.
     fn apply(&mut self, site: usize, event: Event) -> Option<()> {
         let before = self.world.clone();
         self.world = before.after(site, event)?.ok()?;
@@ -173,7 +179,8 @@ impl Followed {
         Some(())
     }
 
-    /// Takes the next step of a daemon, or with `has_operator` a remedy. False if there is none.
+    /// Takes the next step of a daemon or, with `has_operator`, the operator's command that
+    /// resolves a conflict. False if there is none.
     fn step_without_faults(&mut self, has_operator: bool) -> bool {
         match self.world.next_without_faults() {
             Some((site, event, Ok(_))) if has_operator || event != Event::Start => {
@@ -183,15 +190,16 @@ impl Followed {
         }
     }
 
-    /// Ends all faults, and checks the final state. `good` has the states that are known to end
-    /// well.
+    /// Lets the system run without further faults, and checks the final state. `good` has the
+    /// states that are known to end well.
     fn check_end(mut self, good: &mut HashSet<u64>) -> Result<(), &'static str> {
         const MOST_EVENTS: usize = 60;
 
         self.world.budget = Budget::default();
         self.switching_to = None;
         for _ in 0..MOST_EVENTS {
-            // A violated invariant ends the search, so a state can count as good in advance.
+            // A state can be marked as good before it is checked, because a violated invariant ends
+            // the whole search anyway.
             if !good.insert(self.key()) {
                 return Ok(());
             }
@@ -203,8 +211,9 @@ impl Followed {
         let outlook = self.poll(&[0, 1])?;
         let is_at_clients = self.cluster() == Some(self.world.clients);
 
-        // A command that was lost before any process read it has left no trace, and the pair
-        // continues in its earlier direction. The follower must then agree with the pair.
+        // If a switch or failover was lost with the state topic before any process read it, it has
+        // left no trace, and the pair continues in its earlier direction. The follower must then
+        // agree with the pair.
         let is_source = |cluster: usize| self.world.sites[1 - cluster].stored.is_copying();
         let is_with_pair = self.has_lost_state_topic && self.cluster().is_some_and(is_source);
         if outlook != FollowerStatus::Conflict && !is_at_clients && !is_with_pair {
@@ -279,7 +288,7 @@ fn commands(commands: u8) -> Budget {
 
 #[test]
 fn all_orders_of_failovers_leave_the_shared_address_at_the_last_target() {
-    // The third command takes minutes.
+    // The search with a third failover takes minutes, so only the full scale runs it.
     let is_full = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
     assert_invariants_hold(Followed::new(commands(if is_full { 3 } else { 2 })));
 }

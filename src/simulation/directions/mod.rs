@@ -1,15 +1,18 @@
-//! A model checker for the direction of a pair of mirrors. It searches all orders of events for one
-//! topic, two sites, and a few *commands* (switches and failovers) and faults. The planner and the
-//! state topic's decisions are the real code.
+//! A model checker for the direction of a *pair*: two mirrors in opposite directions, of which only
+//! one may replicate a topic at a time. It searches all orders of events for one topic, two sites
+//! (each a cluster with its truemirror process), and a few *commands* (switches and failovers) and
+//! faults. The code that plans the direction and decides on changes to the state topic is the real
+//! code.
 //!
 //! No step is ever forced, so a dead site, a network partition and a stale view are all just orders
 //! in which some steps come late or never. The invariants:
 //!
-//! 1. Nothing is removed or fenced on the cluster that the last successful command made active.
+//! 1. On the cluster that the last successful command made active, no records are removed and no
+//!    producers are blocked.
 //! 2. A failover makes the topic writable, whatever its site has read.
 //! 3. The two mirrors never replicate the topic at the same time.
-//! 4. From every state the pair becomes ready, automatically or with the command that `status`
-//!    prints.
+//! 4. From every state the pair becomes *ready* (the standby is in sync, and applications can
+//!    write), automatically or with the command that `status` prints.
 
 mod following;
 mod old_version;
@@ -34,8 +37,8 @@ fn key(world: &World) -> u64 {
     hasher.finish()
 }
 
-/// Ends all faults, and checks that the pair becomes ready. `ready` has the states that are already
-/// known to get there.
+/// Lets the system run without further faults, and checks that the pair becomes ready. `ready` has
+/// the states that are already known to get there.
 fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
     const MOST_EVENTS: usize = 60;
     world.budget = Budget::default();
@@ -75,7 +78,8 @@ fn search(first: World) -> Result<usize, Fault> {
     let mut due = VecDeque::from([(first, Vec::new())]);
 
     while let Some((world, events)) = due.pop_front() {
-        // Version 0.3.0 alone prints no remedy that this model knows.
+        // Skip the readiness check if both sites run version 0.3.0, whose `status` prints no
+        // command that this model could follow.
         if !world.is_all_old()
             && let Err(fault) = settle(world.clone(), &mut ready)
         {
@@ -106,7 +110,8 @@ fn assert_invariants_hold(old_sites: [bool; 2], budget: Budget) {
     }
 }
 
-/// Each fault multiplies the states, so each has a search of its own.
+/// The budget from which the tests start. Each kind of fault multiplies the number of states, so
+/// each test adds only one.
 fn two_commands() -> Budget {
     Budget {
         commands: 2,
@@ -174,7 +179,7 @@ fn all_orders_with_one_site_on_an_old_version_keep_the_invariants() {
 }
 
 #[test]
-fn the_search_finds_both_data_loss_bugs_of_version_0_3_0() {
+fn the_model_checker_finds_both_data_loss_bugs_of_version_0_3_0() {
     let stray_write = Budget {
         writes: 1,
         stray_writes: 1,

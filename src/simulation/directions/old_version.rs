@@ -1,18 +1,20 @@
-//! Models how truemirror 0.3.0 decides which mirror of a pair replicates a topic, so that the model
-//! checker can test mixed versions. That version records no switches or failovers. It only compares
-//! the numbers of *turns*, the periods in which one mirror replicates the topic.
+//! Models how truemirror 0.3.0 decides which of two mirrors in opposite directions replicates a
+//! topic, so that the model checker can test mixed versions. That version records no switches or
+//! failovers. It only compares the sequence numbers of *turns*, the periods in which one mirror
+//! replicates the topic.
 //!
 //! `ours` and `theirs` are the topic's state records at this site and at the other one.
 
 use truemirror_domain::state_topic::values::{Claim, TopicValue};
 
-/// True unless the reverse mirror is replicating the topic, or has claimed it.
+/// True unless the reverse mirror is replicating the topic, or has announced (claimed) that it is
+/// about to.
 pub(super) fn is_free(theirs: Option<&TopicValue>) -> bool {
     theirs.is_none_or(|theirs| !theirs.is_unfinished() && theirs.claim.is_none())
 }
 
-/// True if the mirror starts a turn: the reverse mirror stopped the topic last, or the topic is new
-/// and missing on the destination.
+/// True if the mirror starts replicating the topic: either the reverse mirror had the last turn and
+/// has ended it, or the topic is new and missing on the destination.
 pub(super) fn takes_turn(
     ours: Option<&TopicValue>,
     theirs: Option<&TopicValue>,

@@ -1,5 +1,6 @@
-//! The state of one site in the model checker for a pair of mirrors: its cluster's log and ACLs,
-//! its state topic, and the memory of its truemirror process. The model has a single topic.
+//! The state of one site in the model checker for a pair of mirrors in opposite directions: its
+//! cluster's log and ACLs, its state topic, and the memory of its truemirror process. The model has
+//! a single topic.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
@@ -20,10 +21,14 @@ pub(super) static TOPIC: LazyLock<Arc<str>> = LazyLock::new(|| "topic".into());
 /// The content of a state topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stored {
-    /// Its state epoch is always 0, so that equal states are found equal.
+    /// The topic's state record. Its state epoch is always 0, so that the search recognises
+    /// otherwise equal states.
     pub(super) record: Option<TopicValue>,
+    /// The switches and failovers that are recorded for the topic.
     pub(super) commands: Option<Commands>,
+    /// The switches and failovers that apply to topics that are created later.
     pub(super) new_topics: Option<Commands>,
+    /// An operator has started the mirror, and so has chosen the source's topic as the original.
     pub(super) is_chosen: bool,
 }
 
@@ -54,7 +59,8 @@ impl Hash for Stored {
 }
 
 impl Stored {
-    /// Runs a decision of the coordinator, and applies its records.
+    /// Runs one of the real decisions on the state topic, and applies the state records that it
+    /// writes.
     pub(super) fn decide<T>(&mut self, decision: impl FnOnce(&mut Draft<'_>) -> T) -> T {
         let shard = self.shard();
         let mut draft = Draft::new(&shard);
@@ -116,7 +122,8 @@ impl Stored {
         shard
     }
 
-    /// Leaves out the facts that the other site never uses, so that fewer states differ.
+    /// Returns the state topic as the other site sees it. This leaves out the facts that the other
+    /// site never uses, so that the search has fewer distinct states.
     pub(super) fn as_read_by_pair(&self) -> Self {
         let mut read = Self {
             is_chosen: false,
@@ -131,6 +138,7 @@ impl Stored {
         read
     }
 
+    /// True if the topic is being mirrored, and truemirror has applied its config overrides to it.
     pub(super) fn was_held(&self) -> bool {
         let both = self.commands.zip(self.record.as_ref());
         both.is_some_and(|(commands, record)| commands.holds(record))
@@ -140,11 +148,12 @@ impl Stored {
         self.record.as_ref().is_some_and(TopicValue::is_copied)
     }
 
+    /// True while the topic is mirrored, or is not fully writable again yet.
     pub(super) fn is_unfinished(&self) -> bool {
         self.record.as_ref().is_some_and(TopicValue::is_unfinished)
     }
 
-    /// The facts for a snapshot, with the topic of the same cluster.
+    /// Converts this to the input of the direction planner. `log` is the topic on the same cluster.
     pub(super) fn facts(&self, log: Option<&Log>) -> snapshot::Site {
         snapshot::Site {
             log: log.map_or(snapshot::Log::Absent, |log| snapshot::Log::Listed {
@@ -164,7 +173,8 @@ pub(super) struct Log {
     pub(super) records: Vec<u8>,
 }
 
-/// An attempt to start mirroring the topic, between the claim and its confirmation.
+/// An attempt to start mirroring the topic. The process first writes a *claim*, which announces its
+/// intent, then reads the other site's state topic, and then starts or withdraws the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Take {
     pub(super) is_by_operator: bool,
@@ -178,7 +188,7 @@ pub(super) struct Site {
     pub(super) stored: Stored,
     /// ACLs deny writes to the topic.
     pub(super) is_fenced: bool,
-    /// Someone has removed truemirror's config overrides.
+    /// Someone has removed the config overrides that truemirror applies to a mirrored topic.
     pub(super) has_lost_configs: bool,
     /// The other cluster was rebuilt, and this site's configuration does not have its new ID yet.
     pub(super) is_halted: bool,
@@ -196,7 +206,7 @@ impl Site {
         self.take = None;
     }
 
-    /// Removes the record of the topic with its notes and its ACLs.
+    /// Removes the topic's state records and the ACLs that block its producers.
     pub(super) fn forget_topic(&mut self) {
         self.stored.record = None;
         self.stored.is_chosen = false;

@@ -1,9 +1,10 @@
-//! The state transitions of the model checker for a pair of mirrors. Each event is one atomic step
-//! of a daemon, an operator or an application, and either gives a new state or violates an
-//! invariant.
+//! The state transitions of the model checker for a pair of mirrors in opposite directions. Each
+//! event is one atomic step of a daemon, an operator or an application, and either gives a new
+//! state or violates an invariant.
 //!
-//! The mirror of a site replicates into that site. A *command* is a switch or failover, and a
-//! *turn* is a period in which one mirror replicates the topic.
+//! A *site* is a cluster with its daemon, and its mirror replicates into it. A *command* is a
+//! switch or failover, and a *turn* is a period in which one mirror replicates the topic. Before a
+//! mirror starts a turn, it announces that with a *claim* in its state topic.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ const LOCKS_OUT: &str = "a fence locks the applications out";
 const FAILOVER_FAILS: &str = "a failover does not make the topic writable";
 const TWO_MIRRORS: &str = "both mirrors have the topic";
 
-/// The value of a record that no application has written.
+/// The value of a record that was written to the standby by mistake.
 const STRAY: u8 = u8::MAX;
 
 /// How often each event may still happen.
@@ -37,6 +38,7 @@ pub(super) struct Budget {
     pub(super) writes: u8,
     pub(super) stray_writes: u8,
     pub(super) restarts: u8,
+    /// How often the topic may be made writable manually.
     pub(super) releases: u8,
     pub(super) new_topics: u8,
     pub(super) rebuilds: u8,
@@ -50,28 +52,41 @@ fn spend(count: &mut u8) -> Option<()> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
+    /// The daemon reads the other site's state topic.
     ReadPair,
+    /// The daemon starts the turn that it has claimed, or withdraws the claim.
     Settle,
+    /// The daemon finds that the topic was made writable manually, and stops mirroring it.
     Release,
+    /// The daemon makes the topic writable after mirroring has stopped.
     Restore,
+    /// The daemon removes the state records of a topic that is gone.
     Forget,
+    /// The daemon updates its records of commands, after reading the other site's.
     StoreCommands,
     Claim,
     Copy,
+    /// The daemon adds the ACLs that block producers on the standby.
     Fence,
+    /// The daemon removes the records that only the standby has.
     Repair,
-    /// Version 0.3.0 stops an empty topic that has a record at the standby.
+    /// Version 0.3.0 stops mirroring a topic that is empty at the source but has a record at the
+    /// standby, on the assumption that the clients have moved there.
     FollowClients,
 
+    /// The operator configures the new ID of the other cluster, which was rebuilt.
     AcceptCluster,
-    /// The command that ends a conflict, in favour of the other site.
+    /// The operator runs `truemirror start` at this site, which resolves a conflict by making the
+    /// other site active.
     Start,
 
     Failover,
     Switch,
     Write,
+    /// A producer writes to the standby.
     StrayWrite,
     Restart,
+    /// The operator makes the topic writable without truemirror.
     ReleaseByHand,
     CreateTopicAgain,
     Rebuild,
@@ -79,7 +94,8 @@ pub(super) enum Event {
 }
 
 impl Event {
-    /// First the steps of the daemon, then the remedies, then commands and faults.
+    /// All events: first the steps of the daemon, then the operator's remedies, then commands and
+    /// faults.
     pub(super) const ALL: [Self; 22] = [
         Self::ReadPair,
         Self::Settle,
@@ -110,13 +126,13 @@ impl Event {
 pub(super) struct World {
     pub(super) sites: [Site; 2],
     pub(super) budget: Budget,
-    /// The site of the last successful command.
+    /// The site that the clients use: that of the last successful command.
     pub(super) clients: usize,
-    /// The site of the last command for all topics.
+    /// The site that clients use for new topics: that of the last command for all topics.
     new_clients: usize,
     /// The last command went to a process of version 0.3.0, which has recorded nothing.
     pub(super) is_command_lost: bool,
-    /// Counts the commands.
+    /// A logical clock that advances with each command.
     pub(super) now_ms: i64,
     /// How far the clock of each site is ahead.
     pub(super) clock_offsets_ms: [i64; 2],
@@ -177,8 +193,9 @@ impl World {
         is_ready_with(self.clients) || (self.is_command_lost && is_ready_with(1 - self.clients))
     }
 
-    /// The first step of a daemon that changes something, else the remedy of an operator who knows
-    /// where the clients are.
+    /// Returns the next step if no more faults happen: the first step of a daemon that changes
+    /// something, or else an operator's remedy. That operator knows where the clients are, and does
+    /// not move them.
     pub(super) fn next_without_faults(&self) -> Option<(usize, Event, Outcome)> {
         for event in Event::ALL {
             for site_index in 0..2 {
@@ -193,7 +210,8 @@ impl World {
         None
     }
 
-    /// `None` if the event is not possible, or changes nothing.
+    /// Returns the outcome of an event at a site; `None` if the event is not possible, or changes
+    /// nothing.
     pub(super) fn after(&self, site_index: usize, event: Event) -> Option<Outcome> {
         let mut next = self.clone();
         if let Err(law) = next.apply(site_index, event)? {
@@ -291,7 +309,8 @@ impl World {
         self.now_ms + self.clock_offsets_ms[site_index]
     }
 
-    /// A command does not list the source.
+    /// Builds a command at this site. A real command does not fetch the source's topics, so the
+    /// source's log is unknown to it.
     fn command(&mut self, site_index: usize, cause: PromotionCause) -> Command {
         let mut snapshot = self.snapshot(site_index);
         for facts in snapshot.topics.values_mut() {
@@ -322,7 +341,8 @@ impl World {
         Some(())
     }
 
-    /// The command record of a turn that the process may start, according to its view.
+    /// Returns the `Commands` state record for a new turn, if the process may start one according
+    /// to its view of the other site.
     fn due_turn(&self, site_index: usize, is_by_operator: bool) -> Option<Commands> {
         let site = &self.sites[site_index];
         if !site.is_old {
@@ -357,7 +377,8 @@ impl World {
         DONE
     }
 
-    /// A round also settles the claim of a killed process.
+    /// The daemon claims the topic if its turn is due. It also does so if a killed process has left
+    /// a claim behind, so that this claim is either confirmed or withdrawn.
     fn claim(&mut self, site_index: usize) -> Applied {
         let record = self.sites[site_index].stored.record.as_ref();
         let has_claim = record.is_some_and(|record| record.claim.is_some());
@@ -371,7 +392,7 @@ impl World {
                 && !self.sites[site_index].stored.is_unfinished(),
         )?;
 
-        // `status` reads both state topics.
+        // The operator runs `start` only if `status`, which reads both state topics, suggests it.
         let mut read = self.clone();
         read.read_pair(0);
         read.read_pair(1);
@@ -435,8 +456,8 @@ impl World {
         });
     }
 
-    /// The logs of the source and of the destination, unless the mirror has stopped or one of its
-    /// topics was replaced.
+    /// Returns the logs of the mirror's source and destination. `None` if the process has not read
+    /// the other site's state topic yet, or if the source topic has been replaced.
     fn copied_logs(&self, site_index: usize) -> Option<(&Log, Option<&Log>)> {
         let site = &self.sites[site_index];
         let source = self.sites[1 - site_index].log.as_ref()?;
@@ -485,7 +506,8 @@ impl World {
         DONE
     }
 
-    /// Completes a stop. It needs nothing of the other site.
+    /// Completes a switch or failover by restoring the topic's configs and removing the ACLs that
+    /// block producers. It needs nothing of the other site.
     fn restore(&mut self, site_index: usize) -> Option<()> {
         let site = &mut self.sites[site_index];
         let mut record = site
@@ -524,7 +546,8 @@ impl World {
         DONE
     }
 
-    /// The safety checks on the logs are left out, so the direction alone must protect the records.
+    /// Truncates the records that only this site has. The real safety checks on the logs are left
+    /// out, so choosing the right direction alone must protect the records.
     fn repair(&mut self, site_index: usize) -> Applied {
         require(self.sites[site_index].stored.is_copying())?;
         self.read_pair(site_index)?;
@@ -571,7 +594,8 @@ impl World {
         DONE
     }
 
-    /// Removes the record of topics that are gone, and after it the record of their commands.
+    /// Removes the state record of a topic that is gone. A second call removes the state record of
+    /// its commands.
     fn forget(&mut self, site_index: usize) -> Applied {
         let source = self.sites[1 - site_index].log.as_ref().map(|log| log.id);
         let site = &mut self.sites[site_index];
@@ -645,7 +669,8 @@ impl World {
         DONE
     }
 
-    /// A switch needs both sites, and either equal logs or clients that are here already.
+    /// A switch needs both sites to be reachable. Either the logs must be equal, or the clients
+    /// must be at this site already.
     fn switch(&mut self, site_index: usize) -> Applied {
         require(self.budget.commands > 0)?;
         self.read_pair(site_index)?;
@@ -679,7 +704,8 @@ impl World {
         DONE
     }
 
-    /// The last resort of the runbook, while no process runs at this site.
+    /// The operator makes the topic writable manually, by removing its config overrides and ACLs.
+    /// This is the runbook's last resort, for when no process runs at this site.
     fn release_by_hand(&mut self, site_index: usize) -> Applied {
         let site = &mut self.sites[site_index];
         require(site.stored.was_held())?;
@@ -695,8 +721,8 @@ impl World {
     /// An administrator deletes the topic at both clusters, and creates it for the applications.
     fn create_topic_again(&mut self, site_index: usize) -> Applied {
         let is_starting = |site: &Site| site.take.is_some_and(|take| take.is_by_operator);
-        // After `start` or a manual release, the commands for the old topic and for new topics can
-        // name different clusters.
+        // After `start`, or after the topic was made writable manually, its active cluster can
+        // differ from that for new topics. Leave that case out.
         require(
             site_index == self.clients
                 && site_index == self.new_clients

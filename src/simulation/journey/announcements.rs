@@ -11,13 +11,14 @@ use crate::kafka::RecordRemoval;
 
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
+    /// The topics that were announced to be deleted or truncated.
     certain: BTreeSet<(Arc<str>, RecordRemoval)>,
     /// A command has said that it could not compare some logs.
     has_unknown: bool,
 }
 
 impl Announcements {
-    /// From the rows of `plan --json`.
+    /// Reads the announcements in the rows of `plan --json`.
     pub(super) fn of_plan(rows: &[Value]) -> Self {
         let mut announced = Self::default();
         for row in rows {
@@ -37,7 +38,7 @@ impl Announcements {
         announced
     }
 
-    /// From the output of a command or of its dry run.
+    /// Adds the announcements in the output of a command or of its dry run.
     pub(super) fn add_preview(&mut self, output: &str) {
         let previews = output.lines().filter_map(|line| {
             line.split_once(": truemirror would ")
@@ -63,7 +64,7 @@ impl Announcements {
     }
 
     /// True if exactly the announced topics have lost records. The `outdated` topics may have kept
-    /// them.
+    /// them, because their two logs may have become equal since the announcement.
     pub(super) fn are(
         &self,
         destroyed: &BTreeSet<(Arc<str>, RecordRemoval)>,

@@ -18,8 +18,8 @@ pub(in crate::init) struct Cluster {
     pub(in crate::init) servers: Result<Vec<Address>, String>,
     /// The key that has the addresses.
     pub(in crate::init) servers_key: Option<String>,
-    /// The keys for TLS and authentication. Each gets a note unless the configuration refers to the
-    /// file.
+    /// The keys for TLS and authentication. If the generated configuration does not refer to the
+    /// imported file, the operator is warned that they are unused.
     pub(in crate::init) security_keys: Vec<String>,
     /// The alias with its dot, if any key begins with it.
     pub(in crate::init) prefix: Option<String>,
@@ -57,13 +57,14 @@ impl Cluster {
         }
     }
 
-    /// Without a `security.protocol`, the configuration needs nothing from the file later.
+    /// True if the file sets a `security.protocol` for this cluster. Only then does the generated
+    /// configuration need to refer to the file.
     pub(in crate::init) fn has_protocol(&self) -> bool {
         let mut keys = self.security_keys.iter();
         keys.any(|key| key.ends_with("security.protocol"))
     }
 
-    /// The alias in the characters that the name of a cluster can have.
+    /// Returns the alias as a truemirror cluster name, with forbidden characters replaced.
     pub(in crate::init) fn name(&self) -> String {
         let is_forbidden = |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c);
         self.alias.replace(is_forbidden, "_")

@@ -22,7 +22,8 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// `None`, with a note, if the class copies neither records nor groups.
+    /// Returns `None`, and adds a note for the operator, if the class copies neither records nor
+    /// consumer offsets.
     pub(super) fn new(
         class: &str,
         mut config: BTreeMap<String, String>,
@@ -73,7 +74,7 @@ impl Connector {
         }))
     }
 
-    /// Such as `eu->us`.
+    /// Returns the name of the replication flow, such as `east->west`.
     pub(super) fn flow(&self) -> String {
         format!("{}->{}", self.aliases.source, self.aliases.destination)
     }

@@ -159,7 +159,8 @@ fn escaped(text: &str, special: &str) -> String {
     escaped
 }
 
-/// The keys of connectors with one role and flow. The key `selection` gets the patterns of all.
+/// Merges the settings of connectors that have the same role and flow. For the key `selection`
+/// (`topics` or `groups`), the result has the patterns of all of them.
 fn joined(connectors: &[&Connector], selection: &str) -> BTreeMap<String, Joined> {
     let mut values: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (key, value) in connectors.iter().flat_map(|connector| &connector.config) {

@@ -47,7 +47,7 @@ const DEPLOYMENT: &[&str] = &[
     "version",
 ];
 
-/// A scalar as Kafka trims it, or a list of scalars with commas between them.
+/// Returns a scalar as text, trimmed as Kafka does, or a list of scalars joined with commas.
 fn text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.trim_ascii().to_owned()),

@@ -1,6 +1,7 @@
 //! The settings of an `mm2.properties` that is being imported, and which of them the import has
-//! used (*taken*). A setting counts as taken only once its value is requested. All others get a
-//! note, so none is silently dropped. Messages never include values, which may be secrets.
+//! used (*taken*). A setting counts as taken only once its value is requested. All others are
+//! reported to the operator, so none is silently dropped. Messages never include values, which may
+//! be secrets.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +22,13 @@ pub(super) struct Entry {
     pub(super) key: String,
     /// The value with its placeholders.
     pub(super) written: String,
-    /// `None` for a key of a connector.
+    /// The line in the file; `None` if the setting was converted from a connector's config.
     pub(super) line: Option<usize>,
-    /// The connectors do not agree on the value.
+    /// Several imported connectors give this setting different values.
     pub(super) is_disputed: bool,
     usage: Cell<Usage>,
     resolved: OnceCell<String>,
-    /// The whole file, which names the providers of placeholders.
+    /// The whole file, whose `config.providers` are needed to resolve placeholders.
     properties: Rc<Properties>,
 }
 
@@ -85,8 +86,8 @@ impl Entry {
         self.usage.get()
     }
 
-    /// Resolves the placeholders at the first use. The import never uses the value of a security
-    /// key, so it reads no secret from a file or a variable.
+    /// Returns the value, and resolves its placeholders at the first use. The import never calls
+    /// this for a security setting, so it reads no secret from a file or a variable.
     fn value(&self) -> &str {
         self.resolved
             .get_or_init(|| resolved(&self.written, &self.properties))

@@ -20,11 +20,11 @@ const NEVER_COPIED: [&str; 2] = [
     "leader.replication.throttled.replicas",
 ];
 
-/// truemirror's default refresh interval, which also applies to leaders. A longer one is not
-/// imported.
+/// truemirror's default interval for refreshing metadata. It also determines how soon new leaders
+/// are found, so a longer interval from MirrorMaker 2 is not imported.
 const REFRESH_SECONDS: u32 = 30;
 
-/// `source->target`
+/// The imported settings of one replication flow, `source->target`.
 #[derive(Debug)]
 pub(in crate::init) struct Flow {
     pub(in crate::init) source: Cluster,
@@ -68,7 +68,7 @@ impl<'f> FlowKeys<'f> {
         self.take(&[name]).map(Entry::flag).transpose()
     }
 
-    /// An alias, a separator or a class.
+    /// Takes a setting whose value must be one word: an alias, a separator or a class.
     fn word(&self, name: &str, default: &'f str) -> Result<&'f str, String> {
         self.take(&[name]).map_or(Ok(default), |entry| {
             entry.parsed("one word", |text| {
@@ -155,12 +155,13 @@ impl<'f> FlowKeys<'f> {
         })
     }
 
-    /// The text between the alias and the name of a copy.
+    /// Returns the separator between the alias and the topic name in the name of a replicated
+    /// topic.
     fn separator(&self) -> Result<&'f str, String> {
         self.word("replication.policy.separator", ".")
     }
 
-    /// The alias in the names of the copies.
+    /// Returns the source's alias as it appears in the names of replicated topics.
     fn source_alias(&self) -> Result<&'f str, String> {
         self.word("source.cluster.alias", self.source)
     }
@@ -184,7 +185,8 @@ impl<'f> FlowKeys<'f> {
         })
     }
 
-    /// The topics of MirrorMaker 2 itself, and its copies of the target's topics.
+    /// Returns patterns for the topics that must never be mirrored: MirrorMaker 2's internal
+    /// topics, and its copies of the target's topics.
     fn never_mirrored(&self, aliases: &[&'f str], naming: &Naming) -> Result<Vec<String>, String> {
         let mut target_aliases = vec![self.word("target.cluster.alias", self.target)?];
         let reverse_mirror = Self {
@@ -257,7 +259,7 @@ impl<'f> FlowKeys<'f> {
         Ok(seconds.filter(|seconds| *seconds < REFRESH_SECONDS))
     }
 
-    /// `None` for the default of the destination.
+    /// Returns `None` if the destination's default applies.
     fn replication_factor(&self) -> Result<Option<u32>, String> {
         let Some(entry) = self.take(&["replication.factor"]) else {
             return Ok(None);
@@ -323,7 +325,8 @@ impl<'f> FlowKeys<'f> {
             _ => {}
         }
 
-        // MirrorMaker 2's default would leave sink connectors (connect-.*) without their offsets.
+        // MirrorMaker 2's default for `groups.exclude` is not imported, because it would leave sink
+        // connectors (connect-.*) without their offsets.
         let exclude = self.take(&["groups.exclude", "groups.blacklist"]);
         Ok(Settings {
             skips_groups: groups.is_empty() || syncs == Some(false),

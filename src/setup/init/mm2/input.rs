@@ -25,7 +25,7 @@ const CLASS: &str = "connector.class";
 /// The content of all files.
 pub(in crate::init) struct Input {
     pub(in crate::init) file: File,
-    /// The keys as the text of a properties file, if they were made of connectors.
+    /// The settings as the text of a properties file, if they were converted from connectors.
     pub(in crate::init) converted: Option<String>,
     /// The clusters whose secrets are in Kubernetes.
     pub(in crate::init) logins: Vec<Login>,
@@ -33,12 +33,12 @@ pub(in crate::init) struct Input {
 
 /// The content of one file.
 enum Content {
-    /// For `connect-mirror-maker.sh`.
+    /// An `mm2.properties` for `connect-mirror-maker.sh`.
     Dedicated(Box<Properties>),
     Documents(Vec<Value>),
 }
 
-/// An error starts with the name of the file that caused it.
+/// Reads all files of `--from`. An error starts with the name of the file that caused it.
 pub(in crate::init) fn read(args: &InitArgs, notes: &mut Notes) -> Result<Input, String> {
     let mut found = Found::default();
     for path in &args.from {
@@ -164,7 +164,8 @@ fn content_of_properties(
         return Ok(Content::Dedicated(Box::new(properties)));
     }
 
-    // For connect-standalone.sh, with the same keys as the JSON of a connector.
+    // This is a connector's properties file for connect-standalone.sh. It has the same keys as the
+    // JSON of a connector, so convert it to that.
     let mut config = serde_json::Map::new();
     for (key, value) in properties.iter() {
         if is_plausible_key(key) {

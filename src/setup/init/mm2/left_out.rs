@@ -5,10 +5,12 @@ use super::file::{File, Usage};
 use super::reasons::{OVERRIDDEN, reason};
 use crate::init::notes::Notes;
 
-/// The longest word between the dots of a key. The parts of a token are longer.
+/// The maximum length of a word between the dots of a plausible key. The dot-separated parts of a
+/// secret token are longer.
 const LONGEST_WORD: usize = 30;
 
-/// The text of such a line can be a part of a secret, so only its number is named.
+/// The message for a line that does not look like a setting. Its text may be part of a secret, so
+/// only its number is shown.
 pub(super) const DAMAGED: &str = "is not a Kafka setting";
 pub(super) const FIX_LINE: &str = "correct it, or end the previous line with a backslash";
 
@@ -17,12 +19,14 @@ pub(super) struct Roles<'a> {
     pub(super) aliases: &'a [&'a str],
     pub(super) sources: &'a [&'a str],
     pub(super) target: &'a str,
+    /// The configuration will have mirrors in both directions.
     pub(super) is_pair: bool,
 }
 
 /// The part of the file to which a key belongs, by its flow or alias.
 enum Scope {
     Imported,
+    /// The reverse of an imported flow, in a configuration for both directions.
     Failback,
     Elsewhere,
 }
@@ -54,8 +58,8 @@ pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {
     }
 }
 
-/// Guards against printing a secret: if a line continuation is missing, its next line parses as a
-/// key.
+/// True if `name` looks like the name of a setting, and so is safe to print. If a line continuation
+/// is missing within a secret, the rest of the secret parses as a key.
 pub(super) fn is_plausible_key(name: &str) -> bool {
     const WORDS: [&str; 8] = [
         "clusters",
@@ -78,7 +82,7 @@ pub(super) fn is_plausible_key(name: &str) -> bool {
 impl Roles<'_> {
     /// The scope of a key, and the key without its flow or alias.
     fn scoped<'k>(&self, key: &'k str) -> (Scope, &'k str) {
-        // An alias can begin with another alias.
+        // One alias can begin with another, so take the longest match.
         let after_alias = |text: &'k str, mark: &str| {
             let aliases = self.aliases.iter();
             aliases

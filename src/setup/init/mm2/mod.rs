@@ -30,7 +30,7 @@ const MAX_CLUSTERS: usize = 500;
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) target: Cluster,
-    /// At least one.
+    /// The enabled flows to `target`. There is at least one.
     pub(super) flows: Vec<Flow>,
 }
 
@@ -64,7 +64,8 @@ pub(super) fn import(file: &File, args: &InitArgs, notes: &mut Notes) -> Result<
         target: Cluster::take(file, target),
     };
 
-    // These keys have resolved the placeholders.
+    // The `config.providers` settings were used to resolve placeholders, so do not report them as
+    // ignored.
     for entry in file.entries() {
         if entry.key.starts_with("config.providers") && !entry.key.contains(".param.") {
             file.take(&[&entry.key]);
@@ -174,7 +175,7 @@ fn chosen_target<'f>(enabled: &[FlowKeys<'f>], args: &InitArgs) -> Result<&'f st
     }
 }
 
-/// Connectors may differ only in settings that are not imported.
+/// Fails if the imported connectors disagree on a setting that the import uses.
 fn refuse_disputed(file: &File) -> Result<(), String> {
     let taken = file.entries().filter(|entry| entry.usage() == Usage::Taken);
     let disputed = taken.filter(|entry| entry.is_disputed);
@@ -368,7 +369,8 @@ mod tests {
             let error = imported(more, target).unwrap_err();
             assert!(error.contains(wanted), "{more}: {error}");
         }
-        // An argument can replace these keys.
+        // These errors do not fail the import, because a command-line argument can replace the
+        // setting.
         assert!(flow("topics=").topics.is_err() && flow("topics=(?!a).*").topics.is_err());
         assert!(
             flow("eu.bootstrap.servers=${env:B}")

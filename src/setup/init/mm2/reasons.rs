@@ -111,7 +111,8 @@ const REASONS: [(&[&str], Reason); 12] = [
     ),
 ];
 
-/// `name` is the key without its flow or alias. `value` is `None` if it is not known.
+/// Returns why a setting is not imported. `name` is the key without its flow or alias. `value` is
+/// `None` if it is not known.
 pub(super) fn reason(name: &str, value: Option<&str>) -> Reason {
     let dotted = format!(".{name}.");
     let has = |word: &&str| dotted.contains(&format!(".{word}."));

@@ -15,7 +15,7 @@ use crate::init::notes::Notes;
 
 /// A setting that Strimzi keeps in a Secret of Kubernetes.
 struct SecretSetting {
-    /// The key of the security table.
+    /// The setting's name in truemirror's security section, such as `[destination.security]`.
     key: &'static str,
     /// The JSON pointer from a cluster to its reference to the Secret, or to a list of them.
     reference: &'static str,
@@ -61,7 +61,8 @@ const SECRETS: [SecretSetting; 7] = [
     },
 ];
 
-/// The key of the security table, and the field of `authentication` that has its value.
+/// Each setting of truemirror's security section, and the field of Strimzi's `authentication` that
+/// has its value.
 const LOGIN_FIELDS: [(&str, &str); 5] = [
     ("username", "username"),
     ("oauth_client_id", "clientId"),
@@ -70,7 +71,8 @@ const LOGIN_FIELDS: [(&str, &str); 5] = [
     ("oauth_audience", "audience"),
 ];
 
-/// The key of a flow, and the JSON pointer from a mirror to its value. The later row of a key wins.
+/// Each MirrorMaker 2 setting, and the JSON pointer to its value within an entry of `spec.mirrors`.
+/// If a setting has two rows, the later one wins.
 const PATTERNS: [(&str, &str); 6] = [
     ("topics", "/topicsPattern"),
     ("topics.exclude", "/topicsBlacklistPattern"),
@@ -90,12 +92,12 @@ pub(in crate::init) struct Login {
     pub(in crate::init) alias: String,
     /// The file with the resource. The operator saves the secrets beside it.
     pub(in crate::init) file: PathBuf,
-    /// Keys of the security table.
+    /// The settings for truemirror's security section.
     pub(in crate::init) keys: Vec<(String, String)>,
     pub(in crate::init) secrets: Vec<SecretReference>,
 }
 
-/// A key of the security table whose content is in Secrets of Kubernetes.
+/// A security setting whose content is in Kubernetes Secrets.
 #[derive(PartialEq, Eq)]
 pub(in crate::init) struct SecretReference {
     pub(in crate::init) key: &'static str,
@@ -108,7 +110,7 @@ pub(in crate::init) struct SecretReference {
 pub(super) struct Resource {
     pub(super) connectors: Vec<Connector>,
     pub(super) logins: Vec<Login>,
-    /// By alias: the keys with the addresses and the security of a cluster.
+    /// For each cluster alias, the settings with its addresses and its security.
     clusters: BTreeMap<String, BTreeMap<String, String>>,
 }
 
@@ -141,7 +143,7 @@ pub(super) fn take(spec: &mut Value, file: &Path, notes: &mut Notes) -> Result<R
 }
 
 impl Resource {
-    /// Returns the alias.
+    /// Extracts the settings of one cluster, and returns its alias.
     fn take_cluster(
         &mut self,
         cluster: &mut Value,
@@ -250,7 +252,8 @@ fn take_login(cluster: &mut Value, alias: &str, file: &Path, notes: &mut Notes) 
         }
     };
 
-    // `verify_hostname` implies TLS, so that no password is sent in a first attempt without TLS.
+    // Setting `verify_hostname` also tells `init` that the cluster uses TLS. Otherwise its first
+    // connection attempt would send the password without TLS.
     let verify_hostname = cluster.get("tls").is_some().then(|| {
         let algorithm = take_text(cluster, "/config/ssl.endpoint.identification.algorithm");
         algorithm.is_none_or(|name| !name.is_empty()).to_string()

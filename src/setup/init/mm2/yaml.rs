@@ -69,7 +69,7 @@ fn exceeded_limit(error: &Error) -> Option<String> {
             BudgetBreach::Depth { .. } => depth,
             BudgetBreach::Documents { .. } => format!("of {} documents", budget.max_documents),
             BudgetBreach::Nodes { .. } => format!("of {} keys and values", budget.max_nodes),
-            // A file of the allowed size reaches the other limits only through anchors.
+            // A file of the allowed size reaches the other limits only by expanding YAML anchors.
             _ => references,
         }),
         Error::AliasReplayLimitExceeded { .. }

@@ -168,8 +168,9 @@ const fn is_out_of_reach(error: &ClusterError) -> bool {
     )
 }
 
-/// Often only the hosts of a site reach its controllers. The operator must then state their
-/// security, because no connection can show it.
+/// Decides whether to keep controller addresses that this host cannot reach. Often only hosts near
+/// a cluster can reach its controllers. The operator must then state their security settings,
+/// because they cannot be detected without a connection.
 fn keeps_untested(
     cluster: &Detected,
     reason: String,

@@ -16,14 +16,16 @@ use super::names::flag;
 use super::prompt::Prompt;
 use super::takeover_keys::TakeoverKeys;
 
-/// Far from the ids that brokers and controllers usually have.
+/// The first broker id to try for truemirror. It is far from the ids that brokers and controllers
+/// usually have.
 const FIRST_BROKER_ID: i32 = 900;
 
 pub(super) const BENEFIT: &str = "With controller access, a repair truncates the log instead of \
                                   mirroring the topic again, and old or transactional topics sync \
                                   faster.";
 
-/// `None` if truemirror is to work without the controllers of this cluster.
+/// Collects the takeover settings. Returns `None` if truemirror is to work without the controllers
+/// of this cluster.
 pub(super) async fn choose(
     cluster: &Detected,
     args: &TakeoverArgs,

@@ -1,6 +1,7 @@
-//! During a takeover, truemirror acts as a broker, so the real brokers must be able to connect to
-//! it. This step of `truemirror init` collects and tests the address, certificate and inter-broker
-//! credentials of that port. It does not bind the port, which may be on another host.
+//! During a *takeover*, truemirror briefly joins a cluster as a broker to skip offsets or truncate
+//! a log, so the real brokers must be able to connect to it. This step of `truemirror init`
+//! collects and tests the address, certificate and inter-broker credentials of that port. It does
+//! not bind the port, which may be on another host.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ const HANDSHAKE_BYTES: usize = 64 * 1024;
 enum Fault {
     /// No takeover can work.
     Certain(String),
-    /// The brokers may have settings with which it works.
+    /// A takeover will probably fail, but may work with broker settings that we cannot see.
     Likely(String),
 }
 
@@ -166,7 +167,8 @@ const fn known_security(cluster: &Detected, keys: &TakeoverKeys) -> Option<Broke
     }
 }
 
-/// `None` if the brokers use an inter-broker SASL mechanism that truemirror does not support.
+/// Returns the inter-broker security protocol, and prompts for it if it is unknown. `None` if the
+/// brokers use an inter-broker SASL mechanism that truemirror does not support.
 fn choose_security(
     cluster: &Detected,
     keys: &TakeoverKeys,
@@ -190,7 +192,8 @@ fn choose_security(
     Ok(Some(security))
 }
 
-/// `bind`, and for a host name also `advertised`.
+/// Turns a typed address into the setting `bind`, and for a host name also `advertised`. `None` if
+/// the operator typed "none".
 fn port_keys(answer: &str) -> Result<Option<Keys>, String> {
     if answer == NONE {
         return Ok(None);
@@ -230,7 +233,8 @@ async fn test(cluster: &Detected, table: &Takeover) -> Result<(), Fault> {
         let server = TlsServer::new("port for brokers", tls, Arc::new(|_| {}));
         let server = server.map_err(|error| Fault::Certain(error.to_string()))?;
 
-        // The brokers usually trust the CA of their own certificates.
+        // The brokers usually trust the CA of their own certificates, so test our certificate
+        // against the CA with which we connect to them.
         let trust = cluster
             .keys
             .security("")
@@ -253,8 +257,8 @@ async fn test(cluster: &Detected, table: &Takeover) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Runs a TLS handshake in memory. Only the client's result counts, because it has no broker
-/// certificate for the server to verify.
+/// Runs a TLS handshake in memory, and returns why it fails. Only the client's result counts: our
+/// test client has no broker certificate, so the server may well reject it.
 async fn handshake_fault(
     server: &TlsServer,
     trust: &ClientTls,
