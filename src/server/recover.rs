@@ -210,9 +210,9 @@ impl MirrorService {
     }
 
     /// Records three things in the state topic: the findings of `topics` are acknowledged, the
-    /// repairs of `given_up` may be tried again, and `truemirror finish` may go ahead without the
-    /// end offsets of `unread`. If another process writes the mirror's state, the request is
-    /// forwarded to it, but only once.
+    /// repairs of `given_up` may run although a safety check has blocked them, and `truemirror
+    /// finish` may go ahead without the end offsets of `unread`. If another process writes the
+    /// mirror's state, the request is forwarded to it, but only once.
     async fn acknowledge(
         &self,
         mirror: &Arc<str>,

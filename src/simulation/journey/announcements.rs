@@ -64,7 +64,7 @@ impl Announcements {
     }
 
     /// True if exactly the announced topics have lost records. The `outdated` topics may have kept
-    /// them, because their two logs may have become equal since the announcement.
+    /// them: their source has changed since the announcement, so they may no longer look diverged.
     pub(super) fn are(
         &self,
         destroyed: &BTreeSet<(Arc<str>, RecordRemoval)>,
