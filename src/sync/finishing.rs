@@ -1,7 +1,10 @@
-//! Carries out `truemirror finish`, which ends mirroring permanently at the end of a migration. At
-//! each site, this job records the topics that the other site of the pair has finished, and stops
-//! mirroring a topic once both sites know. It also handles finished topics that an operator
-//! resumes. It writes only to the state topic, and changes no topics or ACLs.
+//! Carries out `truemirror finish`, which ends mirroring permanently at the end of a migration. A
+//! topic is *finished* once that command has been run for it.
+//!
+//! With two mirrors in opposite directions, each site (a cluster and its truemirror processes) has
+//! its own state topic. This job copies the other site's list of finished topics into the local
+//! one, and stops mirroring a topic once both sites list it. It also handles finished topics that
+//! an operator resumes. It writes only to the state topic, and changes no topics or ACLs.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use truemirror_domain::topics::write_fence::may_take_over;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
 
-/// The time between two rounds while a finish is incomplete.
+/// The pause between two runs of the job while a `finish` command is still being carried out.
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 /// The time between two checks of the in-memory views of both state topics.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
@@ -54,7 +57,8 @@ impl Periodic for Finishing<'_> {
             return Pause::For(STEP_PAUSE);
         }
 
-        // Until the other site has recorded the finish, it could mistake a stop for a failover.
+        // Wait until the other site lists the topic as finished too. Before that, it could mistake
+        // the end of mirroring here for a failover.
         let awaits_pair = pairing
             .is_some_and(|pairing| matches!(pairing.link(), Link::Mutual | Link::Unreadable));
         let mut due = model.winding_down(mirror);
@@ -63,14 +67,17 @@ impl Periodic for Finishing<'_> {
             return Pause::For(IDLE_PAUSE);
         }
 
-        // After an error the next round repeats the step.
+        // After an error, the next run of the job repeats this step.
         states.wind_down(mirror, due).await.ok();
         Pause::For(STEP_PAUSE)
     }
 }
 
-/// A site that resumes a finished topic keeps a note of that until the other site has withdrawn its
-/// finish too. Otherwise it would adopt that finish again.
+/// Handles finished topics whose mirroring an operator has resumed, at either site.
+///
+/// The site that resumes a topic keeps a `Resumed` state record until the other site no longer
+/// lists the topic as finished. Without that record, it would copy the other site's entry, and
+/// finish the topic again.
 async fn follow_resumptions(
     context: &MirrorContext,
     pairing: Option<&Pairing>,

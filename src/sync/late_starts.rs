@@ -1,7 +1,7 @@
-//! Implements `mirror.topics.start`, which skips old records. This job first records the mirror's
-//! *beginning*: the source's end offsets when the mirror first ran. For each destination topic it
-//! then writes a note with the offsets at which mirroring starts. Partitions wait for that note. No
-//! records are copied here.
+//! Implements `mirror.topics.start`, which skips old records. This job first stores the mirror's
+//! *beginning* in the state topic: the source's end offsets when the mirror first ran. For each
+//! destination topic it then writes a *note*, a state record with the offsets at which mirroring
+//! starts. A partition is not mirrored until its topic has that note. No records are copied here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub async fn run(context: MirrorContext, selector: TopicSelector, start: Start) 
     repeat_after_pause(&context, PAUSE, work).await;
 }
 
-/// `None` if the next round must try again.
+/// Stores the mirror's beginning. Returns `None` if the next run of the job must try again.
 async fn note_beginning(
     context: &MirrorContext,
     selector: &TopicSelector,
@@ -66,8 +66,8 @@ async fn note_beginning(
     written.await.ok()
 }
 
-/// The present ends of the selected topics. `None` if the source does not respond, or is another
-/// cluster than that of the mirror.
+/// Reads the current last stable offsets of the selected topics. Returns `None` if the source does
+/// not respond, or has a different cluster ID than the mirror started with.
 async fn read_beginning(context: &MirrorContext, selector: &TopicSelector) -> Option<Beginning> {
     let MirrorContext { mirror, source, .. } = context;
     let mut listing = source.refresh(Topics::All).await.ok()?;
@@ -104,7 +104,8 @@ async fn read_beginning(context: &MirrorContext, selector: &TopicSelector) -> Op
     Some(beginning)
 }
 
-/// `None` if there is nothing to do, or if a cluster does not respond.
+/// Writes the notes of the topics that have none yet. Returns `None` if there is nothing to do, or
+/// if a cluster does not respond.
 async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
     let MirrorContext {
         mirror,
@@ -133,8 +134,8 @@ async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
             continue;
         };
 
-        // A lagging broker can still list the earlier copy, whose note must not replace that of the
-        // new one. The next round asks again.
+        // If a topic was recreated, a lagging broker can still return its old ID. A note for the
+        // old topic must not replace that of the new one, so leave the topic to the next run.
         let ids = BySide {
             source: originals.topic_id(&topic),
             destination: copies.topic_id(&topic),
@@ -146,13 +147,15 @@ async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
             continue;
         }
 
-        // A late start skips records permanently, so it applies only to a topic that has never had
-        // a record. Any other topic gets an empty note, and is mirrored completely.
+        // Skipped records are never mirrored later, so records are skipped only if the destination
+        // topic has never had any. Any other topic gets a note without offsets, and is mirrored
+        // completely.
         let is_first_copy = ends.iter().all(|(index, end)| {
             let partition = || MirrorPartition::new(mirror, &topic, *index);
             *end == 0 && !has_begun(context, &partition(), ids.destination)
         });
-        // Without topic ids, the original of a second copy can be a new topic of the same name.
+        // An existing note means that a topic of this name was mirrored before. If the source has
+        // no topic IDs, its topic may have been recreated since, so nothing is skipped.
         let earlier_start = states.model().note(&NoteKind::LateStart.of(mirror, &topic));
         let may_be_new_topic = ids.source.is_zero() && earlier_start.is_some();
         if !is_first_copy || may_be_new_topic {
@@ -177,8 +180,8 @@ async fn note_starts(context: &MirrorContext, start: Start) -> Option<()> {
     Some(())
 }
 
-/// The topics whose copies have no recorded start, each with the ids of the original and of the
-/// copy.
+/// Returns the topics that have no note with their start offsets yet, each with its topic IDs on
+/// the source and the destination.
 fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, BySide<TopicId>> {
     let prepared = Arc::clone(&context.topics.borrow());
     let model = context.states.model();
@@ -198,9 +201,12 @@ fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, BySide<TopicId>>
     pending
 }
 
-/// True if the mirror has begun to copy into the topic with the id `copy_id`, even if that is still
-/// empty. The state of a partition outlasts the deletion of its copy, and only its history names
-/// the topic. Without a history the copy counts as begun, so it loses nothing.
+/// Returns true if the mirror has begun to copy into the destination topic with the ID `copy_id`,
+/// even if that is still empty.
+///
+/// `adopted_below` is set when copying begins, but it survives the deletion of the destination
+/// topic. Only the partition's `history` state record says which topic ID it refers to. Without
+/// that record, copying counts as begun, so that no records are skipped.
 fn has_begun(context: &MirrorContext, partition: &MirrorPartition, copy_id: TopicId) -> bool {
     let model = context.states.model();
     let is_adopted = model

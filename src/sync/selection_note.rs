@@ -1,5 +1,6 @@
-//! Writes the include and exclude patterns of `mirror.topics` to the state topic. The other site of
-//! a pair reads them, so that it does not suggest a `start` command that this mirror would reject.
+//! Writes the include and exclude patterns of `mirror.topics` to the state topic. The processes of
+//! the reverse mirror, at the other cluster, read them. That way they do not suggest a `start`
+//! command that this mirror would reject.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use truemirror_domain::state_topic::selection::SelectionNote;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
 
-/// The least time between two rounds.
+/// The minimum time between two runs of the job.
 const SPACING: Duration = Duration::from_millis(250);
 
 /// Runs until the mirror stops.

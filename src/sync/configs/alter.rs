@@ -10,12 +10,13 @@ use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_kafka::admin::{AlterMode, Refusal, send_topic_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
-/// Topics in one request.
+/// The maximum number of topics in one request.
 pub(super) const TOPICS_AT_ONCE: usize = 200;
 
-/// The outcome of changes.
+/// The destination's responses to a set of config changes.
 #[derive(Debug, Default)]
 pub struct Altered {
+    /// The changes that the destination has accepted.
     pub taken: Vec<(Arc<str>, ConfigChange)>,
     /// The changes whose values the destination rejects.
     pub refused: Vec<RefusedChange>,
@@ -30,7 +31,7 @@ pub struct RefusedChange {
     pub refusal: Refusal,
 }
 
-/// Makes or validates these changes, by topic.
+/// Applies or only validates these config changes, which are grouped by topic.
 pub async fn alter(
     connection: &Connection,
     changes: &[(Arc<str>, Vec<ConfigChange>)],
@@ -49,7 +50,7 @@ pub async fn alter(
                 .iter()
                 .map(|change| (Arc::clone(topic), change.clone()));
             match (responses.remove(topic), &**changes) {
-                // The next round finds the difference again.
+                // The response omits the topic. The next config sync finds the difference again.
                 (None, _) => {}
                 (Some(Ok(())), _) => altered.taken.extend(all_changes),
                 (Some(Err(refusal)), [change]) if refusal.code.is_config_error() => {

@@ -1,7 +1,7 @@
 //! Handles destination topics whose `max.message.bytes` is lower than on the source. A
 //! `validate_only` request shows whether the brokers allow a higher value, or cap it. Capped topics
 //! are reported. For the others, `sync::topics` raises the limit when it reapplies the config
-//! overrides.
+//! overrides that a topic has while it is mirrored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,12 +18,14 @@ use crate::jobs::context::MirrorContext;
 
 #[derive(Default)]
 pub(super) struct BatchLimitReview {
+    /// The topics whose limit the brokers would allow to be raised.
     pub(super) raisable: Vec<Arc<str>>,
+    /// The topics whose limit cannot be raised, as differences to report.
     pub(super) capped: Vec<ClusterDifference>,
 }
 
-/// Tests whether each topic's limit could be one byte higher. The result is never stored, so a
-/// raised cap takes effect in the next round.
+/// Tests whether each topic's limit could be one byte higher. The result is never stored, so if an
+/// operator raises the brokers' cap, the next config sync notices it.
 pub(super) async fn review(
     context: &MirrorContext,
     connection: &Connection,

@@ -1,10 +1,12 @@
-//! A *bulk fill* copies a compacted log by writing placeholder records into its many holes, and
-//! then has the log cleaner remove them. This job sets the topic configs that each stage of that
-//! needs, and restores the usual ones afterwards. `domain::topics::cleaning` chooses the values.
+//! A *bulk fill* copies a compacted log by writing placeholder records at the many offsets that
+//! compaction has emptied, and then has the log cleaner remove them. This job sets the topic
+//! configs that each stage of that needs, and restores the usual ones afterwards.
+//! `domain::topics::cleaning` chooses the values.
 //!
-//! It runs on the mirror's coordinator and follows the fill stages in the state topic. The
-//! processes that mirror the partitions see the result on the brokers. It works without the source,
-//! because a stop depends on it.
+//! It runs in the process that coordinates the mirror, and reads the stage of each topic from
+//! truemirror's state topic. The processes that mirror the partitions see the result on the
+//! brokers. It works without the source, because ending the mirroring of a topic, as in a failover,
+//! depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,15 +39,15 @@ const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 /// The minimum pause between two reads of the stages.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Topics that are described in one request.
+/// The maximum number of topics that are described in one request.
 const TOPICS_AT_ONCE: usize = 200;
 
-/// A topic that is in a fill stage, or still has the configs of one.
+/// A topic that is in a stage of a bulk fill, or still has the configs of such a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FillState {
     topic_id: TopicId,
     stage: FillStage,
-    /// The values to restore, from the read model.
+    /// The config values to restore, according to this process's cached view of the state topic.
     restored: Vec<ConfigChange>,
 }
 
@@ -65,13 +67,14 @@ pub async fn run(context: MirrorContext) {
 
 struct FillConfigs {
     context: MirrorContext,
-    /// The topics of the last round, and the time at which they are observed again.
+    /// The topics of the job's previous run. `next` is when their configs are due to be rechecked.
     observed: BTreeMap<Arc<str>, FillState>,
     next: Instant,
     /// The time origin for `rolls`.
     begun: Instant,
+    /// For each topic, limits how long it has the configs that force a segment roll.
     rolls: BTreeMap<Arc<str>, RollLimiter>,
-    /// The topics for which a rejected config was logged.
+    /// The topics for which a rejected config has been logged.
     logged: BTreeSet<Arc<str>>,
 }
 
@@ -86,7 +89,8 @@ impl Periodic for FillConfigs {
             return Pause::For(OBSERVE_EVERY);
         };
 
-        // With very many partitions a read takes long, and the pause leaves time for other work.
+        // With very many partitions, reading the stages takes long. The pause grows with that time,
+        // to leave room for other work.
         let pause = PAUSE.max(begun.elapsed().saturating_mul(10));
         if !topics.is_empty() && (topics != self.observed || self.next <= begun) {
             if let Err(error) = self.set_configs(&topics).await {
@@ -105,8 +109,8 @@ impl Periodic for FillConfigs {
 }
 
 impl FillConfigs {
-    /// `None` while another process coordinates the mirror, or while the state topic is read only
-    /// in part.
+    /// Returns the topics whose configs this job manages. Returns `None` while another process
+    /// coordinates the mirror, or until the state topic has been read completely.
     fn topics(&mut self) -> Option<BTreeMap<Arc<str>, FillState>> {
         let states = &self.context.states;
         let mirror = &self.context.mirror;
@@ -134,7 +138,8 @@ impl FillConfigs {
         Some(topics)
     }
 
-    /// The error is a message: the destination or the state topic has not responded.
+    /// Gives each topic the configs of its stage, or restores its usual ones. Returns an error
+    /// message if the destination or the state topic does not respond.
     async fn set_configs(&mut self, topics: &BTreeMap<Arc<str>, FillState>) -> Result<(), String> {
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(message)?;
@@ -145,8 +150,9 @@ impl FillConfigs {
 
         let states = self.context.states.clone();
         let mirror = Arc::clone(&self.context.mirror);
-        // The read model can lag. The coordinator's response has the values to restore, and
-        // authorizes the config change.
+        // The cached view of the state topic can lag, so the current configs are stored through the
+        // state topic's writer. Its response lists the topics that may be changed now, each with
+        // the values to restore.
         let recorded = states.record_fill_configs(&mirror, differing).await;
         let mut due: Vec<(Arc<str>, Vec<ConfigChange>)> = Vec::new();
         for (fill_topic, restored) in recorded.map_err(message)? {
@@ -207,7 +213,8 @@ impl FillConfigs {
         Ok(())
     }
 
-    /// The topics whose configs or whose record must change.
+    /// Returns the topics whose configs do not match their stage, or whose original values are not
+    /// stored in the state topic yet.
     async fn differing(
         &mut self,
         connection: &Connection,
@@ -241,7 +248,7 @@ impl FillConfigs {
         }
 
         if !differing.is_empty() {
-            // Another topic may have the name by now.
+            // The configs were read by name, and the topic may have been recreated. Check its ID.
             let names = differing.iter().map(|topic| Arc::clone(&topic.name));
             let names = Topics::Named(names.collect());
             let listed = self.context.destination.refresh(names).await;

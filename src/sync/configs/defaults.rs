@@ -7,8 +7,8 @@ use truemirror_coordinator::Handle;
 use truemirror_kafka::admin::{Configs, describe_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
-/// The configs of the state topic. Empty if reading them is denied, in which case the source's
-/// values are set explicitly.
+/// Returns the configs of the state topic. The result is empty if reading them is denied. The
+/// defaults are then unknown, so the source's values are set explicitly on mirrored topics.
 pub(crate) async fn broker_defaults(
     connection: &Connection,
     states: &Handle,

@@ -1,7 +1,7 @@
 //! While a topic is mirrored, some of its configs are overridden on the destination, such as
-//! retention. This file sends the *final changes* that undo the overrides: with `validate_only`
-//! before a switch, and for real after a stop, when it also reads them back.
-//! `domain::topics::restoration` chooses the changes.
+//! retention. This file sends the *final changes* that undo the overrides. Before a planned switch
+//! to the destination it sends them with `validate_only`. Once mirroring of the topic has stopped,
+//! it applies them and reads them back. `domain::topics::restoration` chooses the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const PROPAGATION_TIME_PER_TOPIC: Duration = Duration::from_millis(20);
 /// How many topics are sampled to see whether a broker has caught up with all changes.
 const WATCHED_TOPICS: usize = 10;
 
-/// Applications wait for the end of a stop, so the first pauses are short.
+/// Applications cannot use a topic until its configs are restored, so the first pauses are short.
 const READ_BACK_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(10),
     cap: Duration::from_millis(200),
@@ -50,10 +50,10 @@ const CAUSE_CHARS: usize = 300;
 
 pub type Restorations = BTreeMap<Arc<str>, Restoration>;
 
-/// By topic: the rejected values, or an error that is not about a value.
+/// For each topic, the values that were rejected, or an error that is not about a value.
 pub type Outcomes = BTreeMap<Arc<str>, Result<Rejections, AdminError>>;
 
-/// By topic: the effective values that are not the intended ones.
+/// For each topic, the effective values that differ from the intended ones.
 pub(crate) type Mismatches = BTreeMap<Arc<str>, Vec<ConfigMismatch>>;
 
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ pub enum PlanError {
     Request(#[from] RequestError),
 }
 
-/// The requests to one broker of the destination.
+/// Sends the final changes to one broker of the destination.
 #[derive(Debug)]
 pub struct FinalChanges {
     pub connection: Connection,
@@ -72,8 +72,8 @@ pub struct FinalChanges {
 }
 
 impl FinalChanges {
-    /// Plans the changes of those `topics` that have config overrides. Only the mirror's
-    /// coordinator can do this.
+    /// Plans the changes for those `topics` that have config overrides. Only the process that
+    /// coordinates the mirror can do this.
     #[truemirror_host::boxed]
     pub async fn plan(
         &self,
@@ -149,7 +149,8 @@ impl FinalChanges {
         Ok(outcomes)
     }
 
-    /// Has an outcome only for the topics whose changes were all accepted.
+    /// Sends all changes of each topic together. The result includes only the topics whose changes
+    /// were all accepted.
     async fn apply_at_once(
         &self,
         changes: Vec<(&Arc<str>, Vec<ConfigChange>)>,
@@ -171,7 +172,7 @@ impl FinalChanges {
         Ok(outcomes)
     }
 
-    /// Adds the result of each single change to `outcomes`.
+    /// Sends the changes, one by one after a rejection, and adds their results to `outcomes`.
     async fn send_each(
         &self,
         changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
@@ -241,8 +242,8 @@ impl FinalChanges {
             (!changes.is_empty()).then_some((topic, changes))
         });
 
-        // A topic accepts all of its corrections or none, so retention never returns without its
-        // `cleanup.policy`.
+        // A broker accepts all corrections of a topic or none. So a retention limit is never
+        // restored without the `cleanup.policy` that belongs with it.
         let corrected = self.apply_at_once(corrections.collect()).await?;
         if corrected.is_empty() {
             return Ok(mismatches);
@@ -250,8 +251,9 @@ impl FinalChanges {
         self.read_back(plans, outcomes).await
     }
 
-    /// Waits until the broker shows the changes of one of the last topics. It applies changes in
-    /// their order, and polling all topics would slow it down.
+    /// Waits until the broker shows the changes of one of the topics that were changed last. A
+    /// broker applies changes in order, so it then has the earlier ones too. Polling all topics
+    /// would slow it down.
     async fn wait_for_broker(
         &self,
         plans: &Restorations,
@@ -335,7 +337,8 @@ impl FinalChanges {
     }
 }
 
-/// The topics for which the controller has responded, each with its plan and its rejected values.
+/// Returns the topics for which the controller has responded, each with its plan and its rejected
+/// values.
 fn changed_topics<'p>(
     plans: &'p Restorations,
     outcomes: &'p Outcomes,
@@ -352,7 +355,8 @@ fn changed_keys(plans: &Restorations) -> BTreeSet<Arc<str>> {
     changes.map(|(key, _)| key).collect()
 }
 
-/// The changes that set the intended values of overrides whose removal was accepted without effect.
+/// Finds the overrides whose removal was accepted but had no effect, and returns changes that set
+/// their intended values explicitly.
 fn ignored_removals(
     plan: &Restoration,
     rejections: &Rejections,
@@ -371,7 +375,8 @@ fn ignored_removals(
         .collect()
 }
 
-/// `configs` are those of the mirrored topic.
+/// Collects the effective values and the broker defaults for a mirrored topic from its `configs`.
+/// The configs of truemirror's state topic supply defaults that the topic's overrides hide.
 pub fn destination_configs(configs: Configs, of_state_topic: &Configs) -> DestinationConfigs {
     DestinationConfigs {
         effective: effective(&configs),
@@ -390,7 +395,8 @@ fn cause_of(refusal: &Refusal) -> Arc<str> {
     String::from_iter(cause.chars().take(CAUSE_CHARS)).into()
 }
 
-/// Why a switch of `topic` would be aborted, with the ways to avoid that.
+/// Returns a message that explains why a rejected config would abort a planned switch of `topic`,
+/// and how to avoid that.
 pub fn harmful_rejection(
     source_tools: &Tools,
     destination: &str,

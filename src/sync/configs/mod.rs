@@ -1,12 +1,12 @@
 //! The job that syncs topic configs: the configs that are set on a mirrored source topic are set on
-//! the destination, and no others. The exception is *held* configs such as retention, which
-//! `sync::topics` overrides on the destination while a topic is mirrored. For those, this job only
-//! records the value to restore when the topic stops. `domain::topics::configs` chooses the
-//! changes.
+//! the destination, and no others. The exception is configs such as retention, which `sync::topics`
+//! overrides on the destination while a topic is mirrored. A topic with these overrides is *held*.
+//! For an overridden config, this job only stores the value to restore when mirroring of the topic
+//! stops. `domain::topics::configs` chooses the changes.
 //!
-//! It runs on the mirror's coordinator. A round describes all mirrored topics on both clusters, a
-//! few hundred per request, and sends each difference once. A rejected config is logged once, and
-//! retried when the source's value changes, or after an hour.
+//! It runs in the process that coordinates the mirror. Each run (a *round*) describes all mirrored
+//! topics on both clusters, a few hundred per request, and sends each difference once. A rejected
+//! config is logged once, and retried when the source's value changes, or after an hour.
 //!
 //! Between rounds, the job checks only the retention of the destination topics, every few seconds,
 //! because the destination deletes records if someone changes it. In other processes, a round only
@@ -61,15 +61,16 @@ use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 use crate::jobs::source_topics::{topic_ids, unchanged};
 
-/// Pause between checks of the retention of held topics. Brokers delete expired records every few
-/// minutes.
+/// The pause between checks that held topics still have unlimited retention. Brokers delete expired
+/// records every few minutes.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
 /// The maximum number of topics in one such check. Each costs the broker as much as describing all
 /// its configs.
 const WATCHED_AT_ONCE: usize = 500;
 
-/// The deadline of the round before a stop, for each thousand topics. The stop waits for it.
+/// The timeout, per thousand topics, for the final config sync before mirroring stops. Mirroring
+/// does not stop until that sync has ended.
 const LAST_ROUND: Duration = Duration::from_secs(2);
 
 /// The deadline of a round, in request timeouts.
@@ -86,8 +87,8 @@ const NO_EFFECT: &str = "the destination accepts the value, but reports a differ
 
 const RETRY: &str = "truemirror retries when the source's value changes, or after an hour";
 
-/// Keeps configs in sync until the mirror stops, except those that match `exclude`. Sends a topic
-/// to `hold` if its overrides need other values.
+/// Keeps configs in sync until the mirror stops, except those that match `exclude`. If a topic's
+/// overrides need other values, its name is sent to `hold`, whose receiver reapplies them.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Sender<Arc<str>>) {
     let configs = ConfigSync {
@@ -104,7 +105,9 @@ pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Send
 pub struct ConfigSync {
     pub context: MirrorContext,
     pub exclude: NamePatterns,
+    /// Takes the names of topics whose config overrides must be reapplied.
     pub hold: mpsc::Sender<Arc<str>>,
+    /// The source's state topic.
     pub upstream: Upstream,
 }
 
@@ -123,8 +126,8 @@ impl ConfigSync {
         run_rounds(&context, JobName::Configs, schedule, job).await;
     }
 
-    /// Copies the configs of these topics right before their stop. After a failure the topics get
-    /// the configs of the last round.
+    /// Syncs the configs of these topics one last time, right before their mirroring stops. If that
+    /// fails, the topics keep the configs of the last regular round.
     #[truemirror_host::boxed]
     pub async fn last_round(self, topics: &BTreeSet<Arc<str>>) {
         let mut job = ConfigCopy {
@@ -162,11 +165,13 @@ struct ConfigCopy {
     exclude: NamePatterns,
     hold: mpsc::Sender<Arc<str>>,
     upstream: Upstream,
-    /// The version of the source's state topic at the last round.
+    /// The version of the source's state topic at the last round. A change triggers a full
+    /// comparison.
     upstream_version: Option<u64>,
-    /// True if the topics are stopped after this round. The regular rounds have already reported
-    /// the configs that the destination rejects.
+    /// True if mirroring of the topics stops after this round. Such a round does not report
+    /// rejected configs, because the regular rounds have already done so.
     is_last: bool,
+    /// The changes that failed recently, so that they are not retried in every round.
     ledger: Ledger,
     /// The time origin for `ledger`.
     begun: Instant,
@@ -182,25 +187,26 @@ struct ConfigCopy {
 #[derive(Debug)]
 struct HeldTopic {
     topic_ids: BySide<TopicId>,
+    /// The config values that mirroring needed to know when the overrides were applied.
     hold: Hold,
-    /// The configs to restore at STOPPED.
+    /// The configs to restore when mirroring of the topic stops.
     restored: Vec<ConfigChange>,
 }
 
 /// The changes that one round must make.
 #[derive(Debug, Default)]
 struct DueChanges {
-    /// By topic: the configs to set or remove at the destination.
+    /// For each topic, the configs to set or remove on the destination.
     changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
-    /// By topic: new values to restore at STOPPED.
+    /// For each topic, new values to restore when its mirroring stops.
     renewed: Vec<(Arc<str>, Vec<ConfigChange>)>,
-    /// The topics whose retention on the source is not the recorded one.
+    /// The topics whose retention on the source differs from the one stored in the state topic.
     retentions: Vec<(Arc<str>, Retention)>,
     /// The topics whose overrides must be reapplied with other values.
     held_anew: Vec<Arc<str>>,
     /// The topics with a lower `max.message.bytes` than their source, and both values.
     lower_limits: Vec<(Arc<str>, BySide<i64>)>,
-    /// All configs that differ, also those that are not sent again.
+    /// All configs that differ, including those that failed recently and are not retried yet.
     differences: Vec<ClusterDifference>,
     /// The first error that an operator should read.
     failure: Option<String>,
@@ -226,13 +232,14 @@ impl DueChanges {
 }
 
 impl ReportedJob for ConfigCopy {
-    /// `None` if no topic is held, if only the retention was checked, or if the source is
-    /// unreachable.
+    /// Runs one round. Returns `None` if no topic has config overrides, if only the retention was
+    /// checked, or if the source is unreachable.
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let set = Arc::clone(&self.context.topics.borrow());
         let held = self.held_topics(&set);
 
-        // Forget topics that are paused or stopped, along with their rejected configs.
+        // Forget the topics that are paused or no longer mirrored, along with their rejected
+        // configs.
         self.ledger.retain(|topic| held.contains_key(topic));
         self.retention_changes
             .retain(|topic, _| held.contains_key(topic));
@@ -297,7 +304,8 @@ impl ReportedJob for ConfigCopy {
 }
 
 impl ConfigCopy {
-    /// Topics that are mirrored and held, as far as this process has read the state topic.
+    /// Returns the topics that are mirrored and have their config overrides, according to this
+    /// process's view of the state topic.
     fn held_topics(&self, set: &TopicSet) -> BTreeMap<Arc<str>, HeldTopic> {
         let records = self.context.states.model().topics(&self.context.mirror);
         let held = records.into_iter().filter_map(|(topic, value)| {
@@ -342,8 +350,8 @@ impl ConfigCopy {
         Ok(())
     }
 
-    /// True if records of a held topic may expire at the destination. Logs once that another
-    /// program keeps changing the retention.
+    /// Returns true if a held topic no longer has unlimited retention, so that records may expire
+    /// on the destination. Logs once if another program keeps changing the retention.
     fn check_expiry(&mut self, topic: &Arc<str>, at_destination: &Values) -> bool {
         let changed = RETENTION_LIMITS.iter().find_map(|key| {
             let value = at_destination.get(*key).filter(|value| ***value != *"-1")?;
@@ -368,9 +376,9 @@ impl ConfigCopy {
         true
     }
 
-    /// Reads how long the source keeps tombstones, while another process coordinates the mirror.
-    /// This process mirrors partitions too, and must read tombstones before the source removes
-    /// them.
+    /// Reads how long the source keeps tombstones, and reports a change through `hold`. Runs while
+    /// another process coordinates the mirror. This process needs the value because it mirrors
+    /// partitions too, and must read tombstones before the source removes them.
     async fn watch_tombstone_retention(&self) -> Result<(), String> {
         if !self.context.source_contact.view().reachable {
             return Ok(());
@@ -398,8 +406,8 @@ impl ConfigCopy {
         Ok(())
     }
 
-    /// Makes the configs of all held topics equal. Returns the first problem that an operator
-    /// should read. The error is a message: a cluster did not respond.
+    /// Syncs the configs of the `held` topics. Returns the first problem that an operator should
+    /// read, if any. Fails with a message if a cluster does not respond.
     async fn keep_equal(
         &mut self,
         held: BTreeMap<Arc<str>, HeldTopic>,
@@ -476,9 +484,9 @@ impl ConfigCopy {
         defaults: &Configs,
         due: &mut DueChanges,
     ) -> Result<(), String> {
-        // The source topic may itself be a mirrored topic with overrides. Its real values are in
-        // the source's state topic, which is read before and after the configs, because the
-        // overrides can end in between.
+        // The source topic may itself be the destination of another mirror, and have config
+        // overrides. Its real values are then in the source's state topic. They are read both
+        // before and after the configs, because the overrides can be removed in between.
         let upstream = self.upstream.clone();
         let restored = |topic: &Arc<str>| {
             let source_topic_id = held.get(topic).map(|held| held.topic_ids.source);
@@ -509,8 +517,8 @@ impl ConfigCopy {
         Ok(())
     }
 
-    /// Drops changes for a topic that was replaced: at either cluster, another topic may have its
-    /// name by now.
+    /// Drops the changes for topics that were recreated on either cluster. The configs were read by
+    /// name, so they may belong to a different topic.
     async fn retain_mirrored(
         &self,
         due: &mut DueChanges,
@@ -542,7 +550,8 @@ impl ConfigCopy {
             .map_err(unreached)
     }
 
-    /// The configs that the cluster returned. The first error is stored in `due`.
+    /// Returns the configs of the topics that the cluster could describe. The first error is stored
+    /// in `due`.
     fn readable(
         &self,
         side: Side,
@@ -593,7 +602,8 @@ impl ConfigCopy {
         due.lower_limits
             .extend(limits.map(|limits| (Arc::clone(topic), limits)));
 
-        // `batch_limits` decides whether a lower limit requires reapplying the overrides.
+        // Ignore `max.message.bytes` here. `batch_limits` decides whether a lower value on the
+        // destination requires reapplying the overrides.
         let source = capped(source, 0);
         let needs_new_overrides =
             is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
@@ -607,7 +617,7 @@ impl ConfigCopy {
         let destination = own_configs(copy);
 
         if needs_new_overrides && !self.is_last {
-            // Reapplying the overrides also records the configs to restore.
+            // Reapplying the overrides also stores the configs to restore.
             due.held_anew.push(Arc::clone(topic));
         } else if let Some(restored) = renewed(&held_topic.restored, &source, exclude) {
             due.renewed.push((Arc::clone(topic), restored));
@@ -638,8 +648,8 @@ impl ConfigCopy {
         }
     }
 
-    /// Makes these changes, for topics that are still held. Returns the first problem that an
-    /// operator should read.
+    /// Applies these changes to the topics that still have their config overrides. Returns the
+    /// first problem that an operator should read.
     async fn change(
         &mut self,
         mut changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
@@ -648,7 +658,8 @@ impl ConfigCopy {
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(unreached)?;
 
-        // A stopped topic has its own configs again, and must not get those of the source.
+        // Once mirroring has stopped, a topic has its own configs again, and must not get those of
+        // the source. So check the current state first.
         let names = changes.iter().map(|(topic, _)| Arc::clone(topic));
         let held = self
             .context
@@ -735,8 +746,8 @@ impl ConfigCopy {
     }
 }
 
-/// The error as a message for an operator. `None` if it is retriable, or if the topic is gone,
-/// which is reported elsewhere.
+/// Turns an error into a message for an operator. Returns `None` if it is retriable, or if the
+/// topic is gone, which is reported elsewhere.
 fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
     let side = tools.side();
     let remedy = match refusal.code {
@@ -782,7 +793,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_the_first_rejected_configs_and_counts_the_rest() {
+    fn the_error_message_names_the_first_rejected_configs_and_counts_the_rest() {
         let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
         let short = summarize_rejected(&all[..2], "use config_exclude");
         assert_eq!(short, "not synced: key0, key1; use config_exclude");
@@ -792,7 +803,7 @@ mod tests {
     }
 
     #[test]
-    fn retriable_errors_are_not_reported_and_others_have_a_remedy() {
+    fn only_non_retriable_errors_are_reported_and_an_acl_error_names_the_missing_acl() {
         for (code, part) in [
             (29, Some("--operation AlterConfigs --topic t")),
             (-1, Some("UNKNOWN_SERVER_ERROR")),

@@ -1,7 +1,7 @@
 //! Tracks the *busy* consumer groups: those that have committed recently on the source. Offset sync
-//! reads all groups once per interval, and busy groups more often in between. This file says when
-//! those extra rounds are due, and how old the offsets on the destination may be. It sends no
-//! requests.
+//! reads all groups once per interval, and busy groups more often in between. Each such run is a
+//! *round*. This file says when the extra rounds are due, and how old the offsets on the
+//! destination may be. It sends no requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 const FOR_EACH_GROUP: Duration = Duration::from_millis(2);
 const FOR_EACH_PARTITION: Duration = Duration::from_micros(100);
 
-/// The time from the beginning of a round to that of the next round for busy groups.
+/// Returns the time from the start of one round to the start of the next extra round for busy
+/// groups.
 pub(super) fn busy_interval(groups: usize, partitions: usize) -> Duration {
     let times =
         |each: Duration, count: usize| each.saturating_mul(count.try_into().unwrap_or(u32::MAX));
@@ -61,7 +62,7 @@ impl BusyGroups {
         }
     }
 
-    /// The groups to read between two rounds for all groups.
+    /// Returns the groups that an extra round must read. There are none with a fixed interval.
     pub(super) fn to_ask(&self) -> impl Iterator<Item = &Arc<str>> {
         let groups = (!self.is_interval_fixed).then(|| self.committed_at.keys());
         groups.into_iter().flatten()
@@ -71,12 +72,14 @@ impl BusyGroups {
         self.round_at
     }
 
-    /// With a fixed interval, an extra round only commits the offsets that are already waiting.
+    /// Returns true if a round of this `scope` may pick up new offsets from the source. With a
+    /// fixed interval, an extra round only commits offsets that were read earlier and had to wait
+    /// for mirroring to catch up.
     pub(super) fn takes_new_offsets(&self, scope: &Scope) -> bool {
         !self.is_interval_fixed || !matches!(scope, Scope::Busy(_))
     }
 
-    /// When a successful round last read this group.
+    /// Returns when a successful round last read this group.
     pub(super) fn asked_at(&self, group: &str) -> Option<Instant> {
         if self.committed_at.contains_key(group) {
             self.busy_asked_at
@@ -94,7 +97,7 @@ impl BusyGroups {
         self.committed_at.retain(|_, at| at.elapsed() < BUSY_FOR);
     }
 
-    /// Notes that the round has read its groups and committed their offsets without an error.
+    /// Called when a round has read its groups and committed their offsets without an error.
     pub(super) fn note_success(&mut self, scope: &Scope) {
         match scope {
             Scope::All => {
@@ -102,13 +105,15 @@ impl BusyGroups {
                 self.busy_asked_at = Some(self.round_at);
             }
             Scope::Busy(_) if !self.is_interval_fixed => self.busy_asked_at = Some(self.round_at),
-            // These rounds skip some topics or offsets.
+            // These rounds skip some topics or offsets, so they do not show that a group is in
+            // sync.
             Scope::Busy(_) | Scope::Stopped(_) | Scope::Switching(_) => {}
         }
     }
 
-    /// The age of the committed offsets on the destination, if it is known. `waiting` has, for each
-    /// waiting offset, a time after which it was committed.
+    /// Returns the age of the committed offsets on the destination, if it is known. `waiting` has
+    /// one item for each source offset that has been read but not synced yet: a time at which the
+    /// group had not committed it.
     pub(super) fn age(&self, waiting: impl Iterator<Item = Option<Instant>>) -> Option<CommitAge> {
         let of_busy_groups = (!self.committed_at.is_empty()).then_some(self.busy_asked_at);
 
@@ -135,7 +140,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_interval_grows_with_the_groups_and_the_partitions() {
+    fn the_sync_interval_of_busy_groups_grows_with_the_number_of_groups_and_partitions() {
         for (groups, partitions, seconds) in [
             (1, 1, 1),
             (500, 10_000, 1),
@@ -147,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_age_counts_from_the_oldest_offset_that_the_destination_may_be_missing() {
+    async fn the_age_of_synced_offsets_counts_from_the_oldest_commit_that_may_be_unsynced() {
         let mut busy = BusyGroups::new(&Groups {
             sync: true,
             filter: NameFilter::default(),

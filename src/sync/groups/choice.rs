@@ -1,7 +1,7 @@
-//! Chooses the consumer offsets that a sync round commits on the destination, from the source
-//! offsets that differ. Each is clamped to the mirrored part of the log, and may be held back until
-//! other topics have caught up. Groups with members on the destination are skipped. The caller
-//! commits the result.
+//! Chooses the consumer offsets that one run of the offset sync (a *round*) commits on the
+//! destination, from the source offsets that differ. Each is clamped to the mirrored part of the
+//! log, and may be delayed until other topics have caught up. Groups with members on the
+//! destination are skipped. The caller commits the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +32,9 @@ fn repeats(source: &Offsets, at_destination: &Offsets, logs: &Logs) -> i64 {
     counts.fold(0, i64::saturating_add)
 }
 
-/// Ends each log at the offset where its partition was stopped. Returns the offsets after that
-/// point, where clients of a stopped topic may already have written and read records.
+/// Limits each range in `logs` to the offset at which mirroring of its partition was stopped.
+/// Returns the ranges after that point, where the destination's own clients may already have
+/// written and read records.
 fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut Logs) -> Logs {
     let mut of_clients = Logs::new();
     for (name, log) in logs {
@@ -52,6 +53,7 @@ pub(super) struct OffsetChoice<'r> {
     pub(super) context: &'r MirrorContext,
     pub(super) scope: &'r Scope,
     pub(super) at_destination: &'r BTreeMap<Arc<str>, DestinationGroup>,
+    /// The offsets on the destination that truemirror committed itself.
     pub(super) ours: &'r OurOffsets,
     pub(super) same_logs: &'r mut SameLogs,
     pub(super) commit_wait: &'r mut CommitWait,
@@ -79,7 +81,7 @@ impl OffsetChoice<'_> {
         consumer_offsets
     }
 
-    /// The ranges of the destination's logs in which `pending` has offsets.
+    /// Reads the destination's log start and end offsets for the partitions in `pending`.
     async fn read_logs(&mut self, pending: &OffsetsByGroup, stats: &mut RoundStats) -> Logs {
         let names: BTreeSet<&TopicPartition> = pending.values().flat_map(BTreeMap::keys).collect();
         let limit = self.context.request_timeout;
@@ -91,7 +93,10 @@ impl OffsetChoice<'_> {
             stats.unreached(&what, &error);
         }
 
-        // A stop has recorded the confirmed end, and its control record would look misplaced.
+        // Exclude records at the end of a log that may have been appended at the wrong offsets.
+        // This is skipped once mirroring has stopped: the verified end offset is already stored,
+        // and the control record that truemirror writes when it stops would look like such a
+        // record.
         if !matches!(self.scope, Scope::Stopped(_)) {
             self.commit_wait
                 .limit_to_confirmed(self.context, &mut logs)
@@ -162,7 +167,8 @@ impl OffsetChoice<'_> {
                     *commit = invalid_offsets::commit_of(log_start);
                     destination_offset(group, name).is_none()
                 }
-                // A lower offset only repeats records. A higher one could skip some, so it waits.
+                // The logs could not be compared. Lowering the offset only repeats records, but
+                // raising it could skip some, so that waits for a later round.
                 Some(Mismatch::Unknown) => {
                     let rises =
                         destination_offset(group, name).is_some_and(|at| at < commit.offset);
@@ -180,9 +186,9 @@ impl OffsetChoice<'_> {
         consumer_offsets
     }
 
-    /// Drops the offsets of groups with members on the destination, so that no state records are
-    /// written for them. If a broker does not list its groups, the offsets stay, and the broker
-    /// rejects them.
+    /// Drops the offsets of groups with members on the destination, so that the state topic does
+    /// not list them as committed by truemirror. If a broker does not list its groups, the offsets
+    /// are kept, and the broker rejects them if the group has members.
     async fn leave_out_active(
         &self,
         consumer_offsets: &mut OffsetsByGroup,

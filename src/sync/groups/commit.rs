@@ -1,5 +1,5 @@
-//! Commits synced consumer offsets on the destination, and counts the results for the round.
-//! `offsets` decides which offsets to commit.
+//! Commits synced consumer offsets on the destination, and counts the results for the current run
+//! of the offset sync. `offsets` decides which offsets to commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,8 +15,9 @@ use super::offsets::{COMMITS_AT_ONCE, DestinationGroup, OffsetsByGroup, OurOffse
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// Sends each group's `consumer_offsets` to its coordinator, and notes the accepted offsets in `ours`.
-/// `shares` names the share groups.
+/// Sends each group's `consumer_offsets` to its group coordinator, and notes the accepted offsets
+/// in `ours`. The requests are spread over the connections in `lanes`. `shares` names the share
+/// groups.
 pub(super) async fn commit(
     context: &MirrorContext,
     consumer_offsets: OffsetsByGroup,

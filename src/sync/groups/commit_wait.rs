@@ -2,10 +2,11 @@
 //! mirrored. Otherwise a failover could keep an application's progress but lose its output, and the
 //! application would skip work.
 //!
-//! After reading new offsets, a round reads the source's log end offsets: the *marks*. An offset is
-//! released when the destination has reached its marks. After `mirror.groups.max_wait`, a lagging
-//! topic is *passed*: offsets no longer wait for it. `domain::groups::marks` explains why this is
-//! enough. The caller commits the offsets.
+//! After reading new consumer offsets, a run of the sync (a *round*) reads the source's log end
+//! offsets: the *marks*. A consumer offset may be committed once the destination's logs have
+//! reached its marks. After `mirror.groups.max_wait`, a lagging topic is *passed*: offsets no
+//! longer wait for it. `domain::groups::marks` explains why this is enough. The caller commits the
+//! offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,17 +34,19 @@ use super::waiting::{ObservedOffset, WaitingOffsets, is_ahead};
 use crate::jobs::commit_age::CommitAge;
 use crate::jobs::context::MirrorContext;
 
-/// How long a periodic round waits for its own marks. The destination is usually this close to the
-/// source, and an offset that misses its round is delayed by a whole interval.
+/// How long a periodic round waits for the destination to reach the marks that it has just read.
+/// The destination is usually this close to the source, and an offset that misses its round is
+/// delayed by a whole interval.
 const ROUND_WAIT: Duration = Duration::from_millis(400);
 
-/// The last round before a stop waits longer, because no later round commits what it leaves.
+/// The final round for a topic whose mirroring stops waits longer, because no later round will
+/// commit the offsets that it leaves out.
 const LAST_ROUND_WAIT: Duration = Duration::from_secs(2);
 
 /// The first pause before the destination's end offsets are read again. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 
-/// Which waiting offsets a round has found.
+/// Whether a round has found source offsets that must wait, and whether any of them are new.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PendingOffsets {
     None,
@@ -64,6 +67,7 @@ pub(super) struct CommitWait {
     /// The partition states when the marks were last checked.
     states: CopyStates,
     confirmed_ends: ConfirmedEnds,
+    /// Tells the topics of a switch or failover in progress from those that were stopped earlier.
     stop: RunningStop,
 }
 
@@ -81,12 +85,14 @@ impl CommitWait {
         }
     }
 
-    /// The time and the groups of a round between two rounds for all groups, if one is needed.
+    /// Returns when an extra round is due before the next round for all groups, and which groups it
+    /// reads. Returns `None` if none is needed.
     pub(super) fn next_round(&self) -> Option<(Instant, BTreeSet<Arc<str>>)> {
         let waiting = self.consumer_offsets.oldest().map(|(group, _, _)| group);
         let groups: BTreeSet<_> = self.busy.to_ask().chain(waiting).cloned().collect();
 
-        // A topic's note is removed as soon as the destination reaches the marks that were passed.
+        // The state topic lists the passed topics for the operator. Extra rounds keep checking
+        // them, so that an entry is removed as soon as its topic has caught up.
         let is_running = |name| matches!(self.states.get(name), Some(CopyState::Running { .. }));
         let watches_copy = !self.limit.is_zero() && self.marks.passed().any(is_running);
 
@@ -98,7 +104,8 @@ impl CommitWait {
         self.busy.begin_round();
     }
 
-    /// After a failed request, a group can be missing from the round although it is ahead.
+    /// Called at the end of a round. It does nothing after a failed request, because a group can
+    /// then be missing from the round although it has offsets to sync.
     pub(super) fn end_round(&mut self, scope: &Scope, stats: &RoundStats) {
         if stats.failed > 0 {
             return;
@@ -107,9 +114,10 @@ impl CommitWait {
         self.forget_unseen(scope);
     }
 
-    /// Forgets the offsets that a periodic round for all groups no longer found.
+    /// After a periodic round for all groups, forgets the waiting offsets that it no longer found.
     pub(super) fn forget_unseen(&mut self, scope: &Scope) {
-        // Such a round skips the topics that are stopping, whose last round needs their offsets.
+        // Such a round skips the topics whose mirroring is being stopped. Their waiting offsets are
+        // kept, because their final round needs them.
         if matches!(scope, Scope::All) {
             let is_of_stop = |name: &TopicPartition| {
                 let state = self.states.get(name);
@@ -129,7 +137,7 @@ impl CommitWait {
         self.busy.age(waiting.map(|(_, _, read)| read.made_after))
     }
 
-    /// Notices the end of a stop between two rounds.
+    /// Called between rounds, to notice when a switch or failover has stopped all of its topics.
     pub(super) fn follow_running_stop(&mut self, context: &MirrorContext) {
         self.stop.notice_end(context);
     }
@@ -154,8 +162,9 @@ impl CommitWait {
             return;
         }
 
-        // A request can cancel the round at any await. So new offsets get their marks before the
-        // first one. Otherwise they would appear to have nothing to wait for.
+        // A request for an immediate round can cancel this one at any await. So the marks of new
+        // offsets are registered, still unread, before the first await. Otherwise those offsets
+        // would appear to have nothing to wait for.
         self.states = copy_states(context, self.stop.earlier_topics());
         for name in self.states.keys() {
             if adopted.contains(&name.topic) {
@@ -166,8 +175,8 @@ impl CommitWait {
         }
         self.marks.retain(|name| self.states.contains_key(name));
 
-        // Clients are waiting during a stop or a switch, so no logs are read for the offsets of
-        // other topics.
+        // Clients are waiting during a switch or failover. If none of the offsets of its topics has
+        // to wait, no end offsets are read on behalf of other topics.
         let is_urgent = matches!(scope, Scope::Stopped(_) | Scope::Switching(_));
         if is_urgent && news == PendingOffsets::None {
             return;
@@ -180,8 +189,9 @@ impl CommitWait {
             }
         }
 
-        // Release a partition only for offsets that the source has just returned. Otherwise a dead
-        // source would make every partition overdue.
+        // Let offsets through, and give up on lagging partitions, only if the source has just
+        // returned offsets. Otherwise every partition would exceed `max_wait` while the source is
+        // down.
         if news != PendingOffsets::None {
             self.release(context, scope);
         }
@@ -255,20 +265,25 @@ impl CommitWait {
         }
     }
 
-    /// How long a round waits for the destination to catch up. Its offsets were read at `read_at`.
+    /// Returns how long a round waits for the destination to catch up. The round read its consumer
+    /// offsets at `read_at`.
     fn short_wait(&self, scope: &Scope, read_at: Instant) -> Duration {
         let can_grow = |name| !matches!(self.states.get(name), Some(CopyState::Stopped { .. }));
         let holders = self.marks.holders().filter(|(name, _)| can_grow(*name));
 
         match (scope, holders.map(|(_, since)| since).min()) {
             (Scope::Stopped(_), Some(_)) => LAST_ROUND_WAIT,
-            // A partition that has not reached the marks of an earlier round is too far behind.
+            // Wait only if the marks of all earlier rounds are reached. A partition that is still
+            // short of those lags too much for a short wait to help.
             (Scope::All | Scope::Busy(_), Some(since)) if since >= read_at => ROUND_WAIT,
-            // A switch repeats its round until all offsets are synced.
+            // A planned switch need not wait here, because it repeats its round until all offsets
+            // are synced.
             _ => Duration::ZERO,
         }
     }
 
+    /// Lets through the offsets whose marks are reached, and stops waiting for partitions that have
+    /// lagged for too long.
     fn release(&mut self, context: &MirrorContext, scope: &Scope) {
         let now = Instant::now();
         let limit = self.limit;
@@ -288,14 +303,16 @@ impl CommitWait {
 
         let waiting_from = self.marks.release(now, |name, since| match scope {
             Scope::All | Scope::Busy(_) => is_late(since),
-            // A switch syncs exact offsets, even if topics that stay on the source are lagging.
+            // A planned switch must sync exact offsets, so it does not wait for lagging topics that
+            // stay on the source.
             Scope::Switching(topics) => is_late(since) || !topics.contains(&name.topic),
             Scope::Stopped(_) => limit.is_zero(),
         });
         self.consumer_offsets.clear(waiting_from);
     }
 
-    /// Caps each end offset before a misplaced request. Removes a log whose end cannot be read.
+    /// Lowers each end offset in `logs` to exclude a Produce request that was appended at the wrong
+    /// offset after a leader change. Removes a log whose end cannot be read.
     pub(super) async fn limit_to_confirmed(&mut self, context: &MirrorContext, logs: &mut Logs) {
         let mut ends = logs
             .iter()
@@ -312,8 +329,8 @@ impl CommitWait {
         });
     }
 
-    /// Replaces each of a group's offsets that must wait with the newest one that is already
-    /// released. `current` has the group's offsets on the destination.
+    /// Replaces each of a group's offsets that must wait with the newest one that may already be
+    /// committed. `current` has the group's offsets on the destination.
     pub(super) fn delay(
         &mut self,
         group: &str,
@@ -336,9 +353,11 @@ impl CommitWait {
             if let Some(log) = logs.get(name).filter(|log| commit.offset < *log.start()) {
                 *commit = commit_of(*log.start());
 
-                // The owners delay DeleteRecords for as long as an offset can wait, but a new
-                // coordinator restarts that wait. The log start can then overtake the group, which
-                // moves it forward without waiting.
+                // The processes that mirror the partitions delay DeleteRecords for as long as an
+                // offset can wait. But that wait starts over when another process takes over the
+                // offset sync. The log start offset can then overtake the group, which moves the
+                // group forward without waiting for any marks. So all lagging topics count as
+                // passed.
                 if current.is_some() {
                     self.marks.pass_all(Instant::now());
                 }
@@ -354,8 +373,8 @@ impl CommitWait {
         }
     }
 
-    /// Records the topics that the next offsets no longer wait for. Must be called before those
-    /// offsets are committed.
+    /// Stores the list of passed topics in the state topic. Must be called before committing
+    /// offsets that have not waited for them.
     pub(super) async fn record(&mut self, context: &MirrorContext) -> Result<(), Unavailable> {
         if self.marks.is_empty() && self.passed_topics.is_empty() {
             return Ok(());
@@ -365,15 +384,16 @@ impl CommitWait {
         self.passed_topics.record(context, &passed.collect()).await
     }
 
-    /// Why offsets in these partitions are still waiting, if any are.
+    /// Returns why offsets in these partitions are still waiting, if any are.
     pub(super) fn reason_in(&self, copies: &Copies) -> Option<String> {
         let mut waiting = self.consumer_offsets.oldest();
         let waits = waiting.any(|(_, name, _)| copies.contains_key(name));
         waits.then(|| self.reason())
     }
 
-    /// True if the last round is worth repeating, because offsets are waiting for a partition that
-    /// is still mirroring its final records. All last rounds of a stop share one timeout.
+    /// Returns true if the final round for stopped topics is worth repeating, because offsets are
+    /// waiting for a partition that is still mirroring its last records. All final rounds of one
+    /// switch or failover share one timeout.
     pub(super) fn awaits_stopping_partition(&mut self) -> bool {
         let waited = self.stop.waited();
         let is_stopping = |name| matches!(self.states.get(name), Some(CopyState::Stopping { .. }));

@@ -1,7 +1,8 @@
 //! The job that copies group configs (Kafka 4.0 and later) from the source to the destination,
-//! while at least one topic is mirrored. The copied keys are recorded in the state topic, so that
-//! they can be removed later, and so that mirrors that share a destination do not undo each other's
-//! changes. `domain::job_steps` decides which keys change.
+//! while at least one topic is mirrored. Each mirror lists the keys that it has copied in
+//! truemirror's state topic, and thereby *claims* them. That way they can be removed later, and
+//! mirrors that share a destination do not undo each other's changes. `domain::job_steps` decides
+//! which keys change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,12 +31,12 @@ use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
-/// Copies the configs of the groups that fit `filter` every `interval` until the mirror stops.
+/// Copies the configs of the groups that match `filter` every `interval` until the mirror stops.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration) {
     let schedule = Schedule {
         interval: interval.min(context.refresh_interval),
-        // The next round does what is left.
+        // If a run times out, the next one does the rest.
         deadline: context.request_timeout.saturating_mul(10),
     };
     let job = GroupConfigCopy {
@@ -55,7 +56,7 @@ struct GroupConfigCopy {
     logged_denied: bool,
     /// The groups for which it has been logged that another mirror sets different values.
     logged_conflicts: BTreeSet<Arc<str>>,
-    /// The first error of the round.
+    /// The first error of the current run.
     failure: Option<RoundError>,
 }
 
@@ -84,7 +85,7 @@ impl ReportedJob for GroupConfigCopy {
     }
 }
 
-/// Records that these keys of a group are copies.
+/// Stores in the state topic that this mirror has copied these config keys of a group.
 async fn record_keys(
     records: &mut RoundRecords,
     group: &Arc<str>,
@@ -101,7 +102,7 @@ async fn record_keys(
 }
 
 impl GroupConfigCopy {
-    /// Returns false if there are no configs to copy.
+    /// Copies the group configs once. Returns false if there are none to copy.
     async fn copy(&mut self) -> Result<bool, RoundError> {
         let context = self.context.clone();
         let mut records = RoundRecords::read(&context)
@@ -135,7 +136,8 @@ impl GroupConfigCopy {
                 None => continue,
             };
 
-            // A key is recorded before it is set, so that a later round can remove every copy.
+            // A key is claimed before it is set, so that a later run can find and remove every
+            // copied config.
             let recorded = copied.get(&group).cloned().unwrap_or_default();
             let keys: BTreeSet<Arc<str>> = values.keys().cloned().collect();
             if !keys.is_subset(&recorded) {
@@ -165,9 +167,9 @@ impl GroupConfigCopy {
         Ok(true)
     }
 
-    /// Records only the `source_keys` of a group, and returns the claims of the other mirrors after
-    /// that. If two mirrors give up a key at the same moment, at least one of them finds it
-    /// unclaimed and removes the config.
+    /// Withdraws this mirror's claims on the keys that are not in `source_keys`, and returns the
+    /// claims that the other mirrors have after that. Because of this order, if two mirrors give up
+    /// a key at the same moment, at least one of them finds it unclaimed and removes the config.
     async fn give_up_keys(
         &self,
         records: &mut RoundRecords,
@@ -181,8 +183,8 @@ impl GroupConfigCopy {
         let is_read = states.read_to_end(self.context.request_timeout).await;
         let claims = states.model().group_config_claims(&self.context.mirror);
 
-        // A key keeps its record until its config is removed, so that a later round can repeat the
-        // removal.
+        // Claim the keys that this mirror must remove again, until their configs are gone. A later
+        // run can then repeat a removal that failed.
         let to_remove = recorded
             .iter()
             .filter(|key| !is_read || !claims.has(group, key));
@@ -196,8 +198,9 @@ impl GroupConfigCopy {
         Ok(claims)
     }
 
-    /// `contested` has the changes that another mirror would undo. A config that only stays for
-    /// another mirror is no conflict.
+    /// Warns once if another mirror sets a different value. `contested` has the changes that
+    /// another mirror would undo. A removal that is skipped because another mirror still claims the
+    /// key is not a conflict.
     fn log_conflict(&mut self, group: &Arc<str>, contested: &[ConfigChange]) {
         let Some((key, _)) = contested.iter().find(|(_, value)| value.is_some()) else {
             self.logged_conflicts.remove(group);
@@ -214,8 +217,8 @@ impl GroupConfigCopy {
         }
     }
 
-    /// The configs at the source, of the groups that have any and of the groups whose configs were
-    /// `copied`.
+    /// Reads the configs on the source, for the groups that have any and for the groups whose
+    /// configs were `copied` earlier.
     async fn read_source(
         &mut self,
         copied: BTreeSet<Arc<str>>,
@@ -255,8 +258,8 @@ impl GroupConfigCopy {
         );
     }
 
-    /// Returns true if the destination accepted all changes. A rejected value does not keep the
-    /// others from being set.
+    /// Applies the changes, and returns true if the destination accepted all of them. A rejected
+    /// value does not keep the others from being set.
     async fn alter(
         &mut self,
         group: &Arc<str>,
@@ -309,7 +312,7 @@ impl GroupConfigCopy {
         Ok(outcome)
     }
 
-    /// Stores an error as the outcome of the round. `operation` is the ACL operation that the
+    /// Stores an error as the outcome of the current run. `operation` is the ACL operation that the
     /// request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
         let message = format!(

@@ -27,6 +27,7 @@ struct Epoch {
     number: LeaderEpoch,
     /// `None` if the leader did not report it.
     first_offset: Option<i64>,
+    /// True once the epoch's first request is known not to be misplaced.
     is_confirmed: bool,
 }
 
@@ -41,8 +42,8 @@ impl Epoch {
 pub(super) struct ConfirmedEnds(BTreeMap<TopicPartition, Epoch>);
 
 impl ConfirmedEnds {
-    /// Lowers each of these destination high watermarks to the end of its confirmed part. Removes a
-    /// partition that cannot be read in time.
+    /// Lowers each of these destination high watermarks so that it excludes a request that is, or
+    /// may be, misplaced. Removes a partition that cannot be read in time.
     #[truemirror_host::boxed]
     pub(super) async fn limit(&mut self, context: &MirrorContext, ends: &mut Ends) {
         self.follow_epochs(&context.destination, ends).await;
@@ -66,7 +67,8 @@ impl ConfirmedEnds {
         }
     }
 
-    /// Asks where the new epochs begin, with one request for each leader.
+    /// Finds the first offset of each leader epoch that is new since the last call, with one
+    /// request for each leader.
     async fn follow_epochs(&mut self, destination: &Cluster, ends: &Ends) {
         let leaders = destination.leaders();
         self.0.retain(|name, epoch| {

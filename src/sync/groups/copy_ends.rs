@@ -1,6 +1,7 @@
-//! Reads the log positions that delayed consumer offsets wait for: the source's log end offsets at
-//! the time the offsets were read (the *marks*), and how far each partition has been mirrored to
-//! the destination (its *copy end*). `commit_wait` decides which offsets wait.
+//! A consumer offset is synced only after the records written before it have been mirrored. This
+//! file reads the log positions for that: the source's log end offsets at the time the consumer
+//! offsets were read (the *marks*), and how far each partition has been mirrored to the destination
+//! (its *copy end*). `commit_wait` decides which offsets wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,13 +27,14 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The state of a partition, as far as it matters to the marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyState {
-    /// Records are being mirrored. The initial copy ends at this offset.
+    /// Records are being mirrored. `first_end` is the source's end offset when mirroring began, so
+    /// the initial copy ends there.
     Running {
         first_end: i64,
     },
     /// The partition is PAUSED or FAILED, or its copy has not begun.
     Halted,
-    /// The topic is being stopped, and its log can still grow beyond this offset.
+    /// Mirroring of the topic is being stopped, and its log can still grow beyond `copied_end`.
     Stopping {
         copied_end: i64,
     },
@@ -77,7 +79,7 @@ pub(super) fn copy_states(context: &MirrorContext, left_out: &BTreeSet<Arc<str>>
         states.insert(key.partition, state);
     }
 
-    // The source can have partitions without a state yet.
+    // The source can have partitions that the state topic does not list yet.
     let at_source = context.source.leaders();
     for topic in desired_states.keys() {
         let known = at_source.topics.get(topic).into_iter();
@@ -89,13 +91,15 @@ pub(super) fn copy_states(context: &MirrorContext, left_out: &BTreeSet<Arc<str>>
     states
 }
 
-/// The end of the mirrored records in a stopped partition. Its log can be longer, because of the
-/// stop's control record and records written by clients.
+/// Returns the end of the mirrored records in a partition whose mirroring has stopped. Its log can
+/// be longer, because of the control record that truemirror writes when it stops, and records
+/// written by clients.
 fn recorded_end(context: &MirrorContext, key: &MirrorPartition) -> i64 {
     let model = context.states.model();
     let of_history = model.history(key).map(|turn| turn.copied_end);
 
-    // A topic without an id has no history.
+    // `history` is stored only for topics that have a topic ID. For the others, use the offset that
+    // was stored when mirroring stopped.
     let of_stop = || Some(model.last_mirror(key)?.last_mirror_offset);
     of_history.or_else(of_stop).unwrap_or(0)
 }
@@ -158,7 +162,8 @@ pub(super) async fn read_copy_ends(
     let mut ends = read_ends(&context.destination, &running, OffsetKind::HighWatermark).await;
     confirmed_ends.limit(context, &mut ends).await;
 
-    // A stop may have begun during the requests, and its control record is not a mirrored record.
+    // Read the states again, because mirroring may have begun to stop during the requests. The end
+    // offset could then include truemirror's control record, which is not a mirrored record.
     *states = copy_states(context, left_out);
     for (name, state) in &*states {
         match (*state, ends.get(name)) {
@@ -175,7 +180,8 @@ pub(super) async fn read_copy_ends(
     ends.len() == running.len()
 }
 
-/// Leaves out a partition whose leader does not respond in time.
+/// Reads an end offset of each partition. Leaves out a partition whose leader does not respond in
+/// time.
 async fn read_ends(
     cluster: &Cluster,
     names: &[TopicPartition],
@@ -197,7 +203,7 @@ async fn read_ends(
         }
     }
 
-    // A partition may have another leader.
+    // A partition may be missing because its leader has changed.
     if ends.len() < names.len() {
         cluster.request_refresh();
     }

@@ -1,7 +1,7 @@
-//! Deletes synced consumer offsets from the standby of a pair once they disappear from the active
-//! cluster, for example because the group was deleted. Otherwise the next switch would bring them
-//! back. An offset is deleted only if this process has seen it on the source, and truemirror itself
-//! committed it on the destination.
+//! With two mirrors in opposite directions, deletes synced consumer offsets from the standby
+//! cluster once they disappear from the active one, for example because the group was deleted.
+//! Otherwise they would be synced back after the clusters swap roles. An offset is deleted only if
+//! this process has seen it on the source, and truemirror itself committed it on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -37,8 +37,9 @@ impl SeenOffsets {
         });
     }
 
-    /// Remembers the source's offsets in `copies`, and deletes the offsets that are gone. False if
-    /// a broker did not respond.
+    /// Remembers the partitions in which the source's groups have offsets. Deletes the offsets that
+    /// have disappeared there from the destination, for the mirrored partitions in `copies`.
+    /// Returns false if a broker did not respond.
     pub(super) async fn follow(
         &mut self,
         context: &MirrorContext,
@@ -71,10 +72,11 @@ impl SeenOffsets {
     }
 }
 
-/// A broker did not respond, or a group coordinator is moving or loading. The next round retries.
+/// A broker did not respond, or a group coordinator is moving or loading. The next run of the
+/// offset sync retries.
 struct TryAgain;
 
-/// A group's coordinator and committed offsets. `None` after a non-retriable error.
+/// Returns a group's coordinator and committed offsets, or `None` after a non-retriable error.
 async fn read_committed_offsets(
     cluster: &Cluster,
     group: &Arc<str>,
@@ -117,7 +119,8 @@ async fn remove(
     gone: &BTreeSet<TopicPartition>,
     records: &GroupRecords,
 ) -> Result<(), TryAgain> {
-    // A listing can miss a group whose coordinator moves, so the source is asked by name.
+    // ListGroups can miss a group whose coordinator is moving, so the source is asked for this
+    // group by name.
     let at_source = read_committed_offsets(&context.source, group).await?;
     let at_destination = read_committed_offsets(&context.destination, group).await?;
     let (Some((_, at_source)), Some((coordinator, mut removable))) = (at_source, at_destination)
@@ -125,8 +128,9 @@ async fn remove(
         return Ok(());
     };
 
-    // A group with a topic on the destination may still work there. Its offsets on the source were
-    // only copies, which Kafka expires after a week.
+    // During a migration, the group may still run on the destination if it consumes a topic that
+    // has not moved to the source yet. Its offsets on the source were then only synced there, and
+    // disappear because Kafka expires them after a week. The real ones must stay.
     if let Some(pairing) = context.states.pairing(&context.mirror)
         && let Some(pair) = pairing.records().migrating_pair()
         && removable.keys().any(|name| pair.stays(&name.topic))
@@ -143,7 +147,9 @@ async fn remove(
                 .is_some_and(|own| own.has(name.partition, commit.offset))
     });
 
-    // Kafka also removes the offsets of a deleted topic. Its copy stays, and still needs them.
+    // Kafka also removes the offsets of a topic that is deleted on the source. The destination
+    // topic stays and still needs them, so delete offsets only in topics that both clusters still
+    // have.
     let mirrored = removable
         .keys()
         .filter_map(|name| {
@@ -162,7 +168,7 @@ async fn remove(
     send_deletion(context, group, coordinator, &request).await
 }
 
-/// The request that deletes those `consumer_offsets` that are in `topics`.
+/// Builds the request that deletes those `consumer_offsets` that are in `topics`.
 fn delete_request(
     group: &Arc<str>,
     topics: &BTreeSet<Arc<str>>,
@@ -184,7 +190,7 @@ fn delete_request(
         .with_topics(topics.collect())
 }
 
-/// A non-retriable error is only logged.
+/// Sends the OffsetDelete request. A non-retriable error is only logged.
 async fn send_deletion(
     context: &MirrorContext,
     group: &Arc<str>,

@@ -1,6 +1,6 @@
 //! Reduces the load of consumer offset sync on the destination. A group is *idle* if its offsets
-//! were in sync and have not changed on the source since. Each round reads only some of the idle
-//! groups from the destination, in rotation. This file sends no requests.
+//! were in sync and have not changed on the source since. Each run of the sync (a *round*) reads
+//! only some of the idle groups from the destination, in rotation. This file sends no requests.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_groups_are_compared_in_rotation_and_changed_groups_immediately() {
+    fn offsets_of_idle_groups_are_compared_in_rotation_and_changed_offsets_immediately() {
         let at = |offset| {
             Offsets::from([(
                 TopicPartition::new("t", 0),

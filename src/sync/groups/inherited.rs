@@ -1,7 +1,10 @@
-//! Corrects *inherited* consumer offsets: those that the destination has from before a repair or a
-//! change of direction. It rewinds a group that consumed records which the log no longer has, and
-//! restores the offsets that Kafka deleted with a recreated topic. The offsets that such a group
-//! must be moved to are stored in its state record as its *limits*.
+//! Corrects *inherited* consumer offsets: those that the destination has from before the direction
+//! of mirroring changed, or from before a *repair*, which truncates or recreates a diverged topic.
+//! It rewinds a group that consumed records which the log no longer has, and restores the offsets
+//! that Kafka deleted with a recreated topic.
+//!
+//! For each group and topic, truemirror keeps a state record in its state topic. The offsets that
+//! the group must be moved to are stored there as its *limits*.
 //!
 //! It ignores the group filter and does not read the source, because any group on the destination
 //! could skip records.
@@ -45,35 +48,36 @@ struct Group {
 /// The groups of the destination.
 struct Groups {
     by_name: BTreeMap<Arc<str>, Group>,
-    /// False if a broker or a group has not responded.
+    /// False if a broker did not respond, or the offsets of a group could not be read.
     is_complete: bool,
 }
 
-/// A group that must be rewound in a topic, because its record has limits.
+/// A group that must be rewound in a topic, because its state record has limits.
 struct Rewind {
     topic: Arc<str>,
     group: Arc<str>,
     record: OwnCommits,
-    /// The offsets to commit in this round.
+    /// The offsets to commit in this run of the offset sync.
     consumer_offsets: Offsets,
     progress: Progress,
     /// A consumer has committed in one of these partitions since the repair.
     has_resumed: bool,
 }
 
-/// How far this round's offsets bring a group. The progress of a topic is the highest variant among
-/// its partitions.
+/// How close the chosen offsets bring a group to its limits. The progress of a topic is the highest
+/// variant among its partitions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Complete,
-    /// The group has a safe offset at the end of a log that has not grown back to its limit yet.
+    /// The recreated log has not been mirrored up to the group's limit yet. Meanwhile the group
+    /// gets the log end offset, at which it skips nothing.
     AwaitsCopy,
-    /// The group may be missing an offset, because a log's range is unknown.
+    /// The group may be missing an offset, because the start and end of a log could not be read.
     Unknown,
 }
 
 impl Rewind {
-    /// The partitions in which the group's offset was deleted along with the topic.
+    /// Returns the partitions in which the group's offset was deleted along with the topic.
     fn lost_partitions(&self, offsets: &Offsets) -> Vec<TopicPartition> {
         let partitions = self.record.limits.keys();
         let names = partitions.map(|partition| TopicPartition::of(&self.topic, *partition));
@@ -84,7 +88,7 @@ impl Rewind {
         names.filter(is_lost).collect()
     }
 
-    /// Chooses the offsets that move the group to its limits, and adds them to its record.
+    /// Chooses the offsets that move the group to its limits, and adds them to its state record.
     fn choose_offsets(&mut self, group: &Group, logs: &Logs, desired: DesiredState) {
         for (partition, limit) in self.record.limits.clone() {
             let name = TopicPartition::of(&self.topic, partition);
@@ -107,8 +111,8 @@ impl Rewind {
         }
     }
 
-    /// The next offset to commit while the log grows back to `goal`, the offset that the group
-    /// lost.
+    /// Returns the next offset to commit while a recreated log grows back to `goal`, the offset
+    /// that the group lost.
     fn restore(
         &mut self,
         name: &TopicPartition,
@@ -122,8 +126,8 @@ impl Rewind {
             return None;
         };
 
-        // Clients may have appended to a stopped topic, so its end offset does not show how far it
-        // was mirrored.
+        // Once mirroring has stopped, clients may have appended to the topic, so its end offset
+        // does not show how far it was mirrored.
         let is_stopped = desired == DesiredState::Stopped;
         let mut safe = log.clone();
         if is_stopped {
@@ -143,22 +147,23 @@ impl Rewind {
     }
 }
 
-/// True while truemirror repairs the topic. Its groups can still read the records that are to be
-/// removed.
+/// Returns true while truemirror repairs the topic. It is too early to rewind its groups then,
+/// because they can still read the records that are about to be removed.
 fn is_being_repaired(context: &MirrorContext, topic: &Arc<str>) -> bool {
     let record = context.states.model().topic(&context.mirror, topic);
     record.is_some_and(|record| record.recreating.is_some())
 }
 
-/// True for a stopped topic whose offsets now belong to its clients. If a stop is still adding
-/// partitions, its last round is yet to come.
+/// Returns true if mirroring of the topic has stopped, and truemirror now leaves its consumer
+/// offsets to the clients. That is not yet so while new source partitions are being mirrored before
+/// the stop, because the final offset sync is still to come.
 pub(super) fn is_given_back(record: &TopicValue) -> bool {
     record.desired == DesiredState::Stopped
         && (record.last_round_made || (record.stop_adds.is_none() && !record.is_to_be_given_back()))
 }
 
-/// The topics whose inherited offsets can be taken over now, each with its log end offsets from
-/// when mirroring started.
+/// Returns the topics whose inherited offsets can be processed now, each with its log end offsets
+/// from when mirroring started.
 pub(super) fn due(
     context: &MirrorContext,
     records: &GroupRecords,
@@ -168,7 +173,8 @@ pub(super) fn due(
     topics
 }
 
-/// Records the inherited offsets, and rewinds groups. Returns false if there was nothing to do.
+/// Writes state records for the inherited offsets, and rewinds groups. Returns false if there was
+/// nothing to do.
 pub(super) async fn take_over(
     context: &MirrorContext,
     records: &mut RoundRecords,
@@ -183,7 +189,8 @@ pub(super) async fn take_over(
         return Ok(false);
     }
 
-    // Any group can have offsets in an inherited topic.
+    // While a topic's inherited offsets are unprocessed, all groups are read, because any of them
+    // can have offsets in it.
     let is_needed = |group: &str| !topics.is_empty() || waiting.contains(group);
     let groups = read_groups(context, is_needed, &records.groups(), stats).await;
 
@@ -197,8 +204,9 @@ pub(super) async fn take_over(
 /// Clears the limits of groups that are only waiting for a log to grow, if they have offsets in
 /// `at_source`. Normal offset sync advances them from then on.
 ///
-/// A group that has not moved with its topic keeps its limits: its offset on the source is the one
-/// that the switch has left there, and does not show its progress since.
+/// The exception is a group that has kept running on this destination after a planned switch moved
+/// its topic to the source. It keeps its limits, because its offset on the source is only the one
+/// that the switch copied there, and does not show its progress since.
 pub(super) async fn leave_to_offset_sync(
     context: &MirrorContext,
     records: &mut RoundRecords,
@@ -223,8 +231,9 @@ pub(super) async fn leave_to_offset_sync(
             && let Some(offsets) = at_source.get(group)
             && let Some(record) = own_offsets(&records.all, topic, group)
         {
-            // Offset sync commits nothing in a topic with limits, so one synced partition clears
-            // them all. The other partitions keep their safe offsets.
+            // The offset sync commits nothing for a group in a topic where it has limits. So if one
+            // partition is to be synced, the limits of all partitions are cleared. The others keep
+            // their current offsets, at which they skip nothing.
             let mut of_topic = offsets.iter().filter(|(name, _)| name.topic == *topic);
             if of_topic.any(|(name, committed)| is_synced(group, name, committed.offset)) {
                 let mut record = record.clone();
@@ -236,7 +245,7 @@ pub(super) async fn leave_to_offset_sync(
     records.write(changes).await
 }
 
-/// The groups that must be rewound, except in topics that are still being repaired.
+/// Returns the groups that must be rewound, except in topics that are still being repaired.
 fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
     all_recorded_offsets(records)
         .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_repaired(context, topic))
@@ -303,8 +312,8 @@ async fn read_groups(
     }
 }
 
-/// A record for each group with offsets in these topics. The record of a topic is removed last,
-/// once all groups are known.
+/// Returns a state record for each group with offsets in these topics. Once all groups are known,
+/// the last changes remove the `Inherited` state records that mark the topics as unprocessed.
 fn inherit(
     records: &GroupRecords,
     topics: &BTreeMap<Arc<str>, OffsetsByPartition>,
@@ -317,14 +326,15 @@ fn inherit(
                 continue;
             };
 
-            // An existing record is written again, because the topic may have been inherited a
-            // second time with the same end offsets.
+            // An existing state record is written again, because the topic may have been marked as
+            // `Inherited` a second time, with the same end offsets.
             let own = own_offsets(records, &topic, name)
                 .cloned()
                 .unwrap_or_else(|| {
                     let mut own = OwnCommits::inherited(offsets, ends);
-                    // A share group also remembers acknowledged records after its start offset. It
-                    // forgets them when the offset is set.
+                    // A share group also remembers acknowledged records after its start offset, and
+                    // forgets them when that offset is set. So it gets limits in all partitions,
+                    // which makes sure that its offsets are set.
                     if group.kind == GroupKind::Share {
                         own.limits.clone_from(ends);
                     }
@@ -344,8 +354,8 @@ fn inherit(
     changes
 }
 
-/// Adds the groups that lost their offsets and are no longer listed. Kafka drops a group along with
-/// its last offset.
+/// Adds the groups that lost their offsets and that the brokers no longer list. Kafka drops a group
+/// along with its last offset.
 async fn find_forgotten(
     context: &MirrorContext,
     due: &[Rewind],
@@ -380,7 +390,8 @@ async fn plan_rewinds(
 ) -> Vec<Rewind> {
     let mut due = rewinds(context, records);
     find_forgotten(context, &due, groups, stats).await;
-    // A group that is missing from an incomplete listing may still exist, and keeps its limits.
+    // If not all groups could be read, a missing group may still exist. Skip it, so that it keeps
+    // its limits.
     due.retain(|rewind| groups.is_complete || groups.by_name.contains_key(&rewind.group));
 
     let mut lost = BTreeSet::new();
@@ -397,7 +408,8 @@ async fn plan_rewinds(
         ));
     }
 
-    // The states are read after the logs, so a topic that is not stopped had only copied records.
+    // The topic states are read after the log end offsets. So if a topic is still mirrored now,
+    // those offsets cover only mirrored records, and none that clients wrote.
     let model = context.states.model();
     for rewind in &mut due {
         if let Some(group) = groups.by_name.get(&rewind.group) {
@@ -460,7 +472,8 @@ async fn move_back(
     records.write(changes).await
 }
 
-/// Reports the responses to a group's offset commit. False if the next round must commit again.
+/// Reports the responses to a group's offset commit. Returns false if the next run of the offset
+/// sync must commit again.
 fn is_settled(
     context: &MirrorContext,
     rewind: &Rewind,
@@ -502,8 +515,10 @@ fn is_settled(
             in_prose(group)
         );
         let record = context.states.model().topic(mirror, topic);
-        // After a failover, the members may be dead ones whose sessions are about to expire. Once
-        // consumers have resumed, a rewind at their next stop would come as a surprise.
+        // A group with members rejects the commit. After a failover those may be dead members whose
+        // sessions are about to expire, so a retry is worthwhile. But once consumers have resumed,
+        // a retry would succeed only at their next shutdown, and that rewind would come as a
+        // surprise.
         let is_worth_retry =
             is_retriable_group_error(code) || (refuses_for_members(code) && !rewind.has_resumed);
         if !is_worth_retry && record.as_ref().is_some_and(is_given_back) {

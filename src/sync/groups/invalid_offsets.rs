@@ -1,7 +1,7 @@
-//! When a topic is stopped, resets synced groups that have no valid offset on the destination to
-//! the log start offset, so that they do not skip to the end through `auto.offset.reset`. An offset
-//! can have become invalid since the last sync, because the log start offset has advanced. This
-//! works without the source, which may be down.
+//! When mirroring of a topic stops, resets synced groups that have no valid offset on the
+//! destination to the log start offset, so that they do not skip to the end through
+//! `auto.offset.reset`. An offset can have become invalid since the last sync, because the log
+//! start offset has advanced. This works without the source, which may be down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,8 @@ pub(super) fn commit_of(offset: i64) -> Committed {
     }
 }
 
-/// By group: the partitions of `copies` in the topics in which truemirror has committed for it.
+/// Returns, for each group, the partitions to check: those in `copies` whose topic truemirror has
+/// committed offsets in for that group. Leaves out share groups.
 fn partitions_by_group<'c>(
     records: &GroupRecords,
     copies: &'c Copies,
@@ -61,8 +62,9 @@ pub(super) async fn repair(
 ) -> Result<(), RoundError> {
     let passing = |error: Unavailable| RoundError::Passing(error.to_string());
     let mut records = RoundRecords::read(context).await.map_err(passing)?;
-    // If the source was unreachable, the last round ended before it rewound the groups of a
-    // repaired topic. If a commit fails here, the periodic rounds report and retry it.
+    // Groups that consumed records which truemirror has since removed from a diverged topic must be
+    // rewound. If the source was unreachable, the final offset sync ended before it did that, so do
+    // it now. If a commit fails here, the periodic offset sync reports and retries it.
     take_over(context, &mut records, &mut RoundStats::default())
         .await
         .map_err(passing)?;
@@ -78,7 +80,8 @@ pub(super) async fn repair(
     let mut consumer_offsets = OffsetsByGroup::new();
     for (group, at_destination) in &at_destination {
         let mut moved = Offsets::new();
-        // The record of a group can outlive its offsets.
+        // A group's state record can outlive its offsets, so check only the topics in which the
+        // group still has an offset.
         let topics: BTreeSet<_> = at_destination
             .offsets
             .keys()
@@ -109,7 +112,7 @@ pub(super) async fn repair(
         }
     }
 
-    // No later round needs to know about these offsets.
+    // These offsets need no tracking, because the topics are no longer synced.
     let mut forgotten = OurOffsets::new();
     commit(
         context,

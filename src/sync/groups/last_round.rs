@@ -1,7 +1,7 @@
-//! Before a stopped topic becomes writable, its consumer offsets are synced one final time: the
-//! *last round*. This file has the channel through which a stop requests that round from the offset
-//! sync loop, and its timeouts. Requests that arrive together share one round, which `stop_round`
-//! runs.
+//! When mirroring of a topic stops, as in a switch or failover, its consumer offsets are synced one
+//! final time before it becomes writable: the *last round*. This file has the channel through which
+//! that round is requested from the offset sync loop, and its timeouts. Requests that arrive
+//! together share one round, which `stop_round` runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use truemirror_domain::failover::source_liveness::RECORDS;
 /// The timeout for the final sync of a topic's consumer offsets.
 pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 
-/// How much longer a stop waits for invalid offsets to be reset. A group coordinator on the
+/// The additional time for resetting offsets that are outside the log. A group coordinator on the
 /// destination may be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 
-/// The timeout for a last round, including the reset of invalid offsets. Its offsets may first wait
-/// for other topics of the stop, for as long as those wait for the source.
+/// The timeout for a last round, including the reset of invalid offsets. Its offsets may first have
+/// to wait until other topics that are being stopped have mirrored their last records. Those wait
+/// up to `RECORDS` for the source.
 pub(super) const WHOLE_ROUND: Duration = RECORDS
     .saturating_add(LAST_ROUND)
     .saturating_add(REPAIR_LIMIT);
@@ -59,7 +60,8 @@ impl LastRound {
             }
         };
 
-        // The round first waits for the source, if it has responded during the stop.
+        // Before the round, the sync loop may wait up to `RECORDS` for a source that has become
+        // unreachable while the topic was being stopped.
         let limit = RECORDS + WHOLE_ROUND;
         if timeout(limit, requested).await.is_err() {
             warn!(%topic, ?limit, "{UNCHECKED}");
@@ -67,7 +69,8 @@ impl LastRound {
     }
 }
 
-/// All requests for a last round that come together. One round serves all of them.
+/// Collects the requests that arrive shortly after `first`, so that one round serves them all.
+/// Drops those whose senders no longer wait.
 pub(super) async fn gather_requests(
     first: LastRoundRequest,
     receiver: &mut mpsc::Receiver<LastRoundRequest>,
@@ -88,7 +91,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn waiting_requests_share_a_last_round_and_cancelled_requests_are_dropped() {
+    async fn queued_requests_for_a_final_offset_sync_are_batched_and_cancelled_ones_dropped() {
         let (sender, mut wanted) = mpsc::channel(16);
         let mut waits = Vec::new();
         for topic in ["a", "b", "c", "d"] {

@@ -1,8 +1,8 @@
-//! In a migration, topics move in several switches. A group that stays on the old cluster can keep
-//! consuming a topic that has already moved, and its offsets there are no longer synced. When a
-//! later switch moves that group's other topics, this file *carries* those offsets to the new
-//! cluster, up to the point where both logs are identical. `domain::migration::late_offsets`
-//! decides about each offset.
+//! In a migration, topics move from the old cluster to the new one in several planned switches. A
+//! group that stays on the old cluster can keep consuming a topic that has already moved, and its
+//! offsets there are no longer synced. When a later switch moves that group's other topics, this
+//! file *carries* those offsets to the new cluster, up to the point where both logs are identical.
+//! `domain::migration::late_offsets` decides about each offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -36,13 +36,14 @@ use super::stats::RoundStats;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
-/// The warnings must fit into the record of the switch. The log names all groups.
+/// The maximum numbers of groups and topics that a warning names, because the warnings must fit
+/// into the switch's record in the state topic. The log names all groups.
 const NAMED_GROUPS: usize = 100;
 const NAMED_TOPICS: usize = 10;
 
 type Names = BTreeSet<Arc<str>>;
 
-/// The groups that are left out for one cause, and their topics.
+/// The groups whose offsets are not carried for one particular reason, and their topics.
 #[derive(Default)]
 struct Omitted {
     groups: Names,
@@ -104,7 +105,8 @@ fn retriable(error: impl Display) -> RoundError {
     RoundError::Passing(error.to_string())
 }
 
-/// The topics that this mirror has stopped, and that applications use on its destination.
+/// Returns the topics that this mirror no longer replicates, and that applications use on its
+/// destination.
 fn moved_topics(context: &MirrorContext) -> Names {
     let MirrorContext {
         mirror,
@@ -244,8 +246,8 @@ impl LateGroups<'_> {
         candidates
     }
 
-    /// From the start of each log on the new cluster to the offset below which both logs are equal.
-    /// Leaves out a partition that a cluster does not have.
+    /// Returns, for each partition, the range from the log start offset on the new cluster to the
+    /// offset below which both logs are equal. Leaves out a partition that a cluster does not have.
     async fn equal_ranges(
         &self,
         mut partitions: BTreeSet<TopicPartition>,
@@ -300,7 +302,9 @@ impl LateGroups<'_> {
             ranges.insert(name, *new_log.start()..recorded.end.min(*new_log.end()));
         }
 
-        // A mirror notices a record from a forgotten producer only at its next append.
+        // A running reverse mirror does not prove that the logs are equal. A producer may still
+        // write to the old cluster by mistake, and the mirror notices that only at its next append.
+        // So the last records are compared.
         let mismatches = compare_all(comparisons).await;
         for (name, range) in &mut ranges {
             match (mismatches.get(name), copied_ends.get(name)) {
@@ -312,7 +316,8 @@ impl LateGroups<'_> {
         Ok(ranges)
     }
 
-    /// By partition.
+    /// Returns, for each partition of the topic, how far both logs are equal according to the state
+    /// topics.
     fn recorded_equality(
         &self,
         topic: &Arc<str>,
@@ -362,7 +367,8 @@ impl LateGroups<'_> {
         partitions.collect()
     }
 
-    /// The record comes first, so that a later switch can carry further progress.
+    /// Commits the offsets on the new cluster. They are first stored in the state topic as
+    /// truemirror's own, so that a later switch can replace them with further progress.
     async fn commit(&self, consumer_offsets: OffsetsByGroup) -> Result<(), RoundError> {
         if consumer_offsets.is_empty() {
             return Ok(());
@@ -420,10 +426,11 @@ impl LateGroups<'_> {
     }
 }
 
-/// The recorded history of both logs of a partition.
+/// What the state topics say about how far both logs of a partition are equal.
 struct Equality {
+    /// Both logs are equal below this offset.
     end: i64,
-    /// A running mirror extends the equal part beyond `end`.
+    /// True if a reverse mirror is running, which extends the equal part beyond `end`.
     is_copied_back: bool,
 }
 

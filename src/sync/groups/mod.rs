@@ -2,12 +2,13 @@
 //! consumer that moves there resumes where it left off. `domain::groups` decides which offset to
 //! commit. No record data is changed here.
 //!
-//! One loop per mirror runs on the mirror's coordinator. A round reads the offsets of the source's
-//! groups on both clusters, fifty groups per request. If they differ, the source's offset first
-//! waits until the records written before it are mirrored (`commit_wait`). It is then clamped to
-//! the destination's log and committed from outside the group, which brokers reject if the group
-//! has members. The state topic records which offsets truemirror committed
-//! (`domain/groups/own_offsets.rs`). Groups that commit often get extra rounds (`busy`).
+//! One loop per mirror runs in the process that coordinates the mirror. Each pass (a *round*) reads
+//! the offsets of the source's groups on both clusters, fifty groups per request. If they differ,
+//! the source's offset first waits until the records written before it are mirrored
+//! (`commit_wait`). It is then clamped to the destination's log and committed from outside the
+//! group, which brokers reject if the group has members. truemirror's state topic lists the offsets
+//! that it committed (`domain/groups/own_offsets.rs`). Groups that commit often get extra rounds
+//! (`busy`).
 
 mod busy;
 mod carry;
@@ -51,6 +52,9 @@ use crate::jobs::context::MirrorContext;
 
 /// Syncs the selected groups until the mirror stops. If `settings` turn the sync off, it only
 /// rewinds groups after a truncation.
+///
+/// `last_rounds` requests the final sync of a topic whose mirroring is being stopped.
+/// `switch_rounds` requests an immediate sync for a planned switch to the destination.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
@@ -64,7 +68,8 @@ pub async fn run(
     let mut job = OffsetCopy::new(context, upstream, settings);
 
     // This loop does not use `jobs::periodic::repeat`, because shutting down the mirror must not
-    // cancel a last round: the topic's stop would mistake that for the round having completed.
+    // cancel a topic's final sync. The task that requested it would mistake the cancellation for
+    // completion.
     let mut next_round_at = Instant::now();
     loop {
         let round = async {
@@ -87,7 +92,7 @@ pub async fn run(
                     () = done.closed() => continue,
                     outcome = Box::pin(job.switch_round(topics)) => outcome,
                 };
-                // The switch may have given up.
+                // The switch may have stopped waiting for the result.
                 done.send(outcome).ok();
             }
             scope = round => {

@@ -1,7 +1,8 @@
 //! Compares each group's committed offsets on the source and the destination, and tracks which
 //! offsets on the destination truemirror committed itself, as opposed to a consumer. From that it
-//! derives the offsets to commit, and the state records to write beforehand. It sends no requests,
-//! and `domain::groups` has the rules for a single offset.
+//! derives the offsets to commit. It also derives the *state records* to write beforehand: entries
+//! in truemirror's state topic that list those offsets, so that they are recognized after a
+//! restart. It sends no requests, and `domain::groups` has the rules for a single offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(super) struct DestinationGroup {
     pub(super) offsets: Offsets,
 }
 
-/// The partitions that a round syncs, each with the id of its destination topic.
+/// The partitions whose consumer offsets are synced, each with the ID of its destination topic.
 pub(super) type Copies = BTreeMap<TopicPartition, TopicId>;
 
 /// The offsets of a group by topic.
@@ -72,7 +73,8 @@ impl Tracked {
     }
 }
 
-/// Boxed, because a tree has room for eleven topics and most groups read fewer.
+/// The values are boxed, because a `BTreeMap` node has room for eleven of them, and most groups
+/// read fewer topics.
 type TrackedByTopic = BTreeMap<Arc<str>, Box<Tracked>>;
 
 fn retain_recorded(group: &Arc<str>, topics: &mut TrackedByTopic, records: &GroupRecords) {
@@ -109,9 +111,11 @@ impl OurOffsets {
         });
     }
 
-    /// Starts tracking the offsets of the round's groups, as the state topic describes them. Skips
-    /// a group's topic until its inherited offsets are taken over, so that nothing is committed
-    /// there.
+    /// Starts tracking the offsets of the groups in `at_source`, from their state records.
+    ///
+    /// A group can have offsets on the destination from before this period of mirroring, and may
+    /// have to be rewound first. Its topic is skipped until that has been checked and done, so that
+    /// nothing is committed there.
     pub(super) fn load(
         &mut self,
         records: &GroupRecords,
@@ -155,7 +159,8 @@ impl OurOffsets {
         }
     }
 
-    /// Makes the next records of these topics name the exact offsets.
+    /// Makes the next state records for these topics list the exact offsets. A group that commits
+    /// often otherwise gets a wildcard, which covers any offset.
     pub(super) fn settle(&mut self, topics: &BTreeSet<Arc<str>>) {
         for (topic, known) in self.known.values_mut().flatten() {
             if topics.contains(topic) {
@@ -164,13 +169,14 @@ impl OurOffsets {
         }
     }
 
-    /// True if truemirror has committed this offset, and no client.
+    /// Returns true if this offset was committed by truemirror rather than by a client.
     pub(super) fn has_committed(&self, group: &str, name: &TopicPartition, offset: i64) -> bool {
         self.of(group, name)
             .is_some_and(|known| known.tracker.has(name.partition, offset))
     }
 
-    /// The source's offsets that differ from the destination's, and those that must be renewed.
+    /// Returns the source's offsets that differ from the destination's, and those that must be
+    /// committed again so that they do not expire.
     pub(super) fn differing(
         &self,
         at_source: &OffsetsByGroup,
@@ -190,8 +196,8 @@ impl OurOffsets {
         groups.collect()
     }
 
-    /// The offsets to commit for a group, from its offsets at both clusters. Also counts the
-    /// offsets that are higher at the destination because another client committed them.
+    /// Returns the offsets to commit for a group, given its offsets on both clusters. Also counts
+    /// the offsets that are higher on the destination because another client committed them.
     pub(super) fn to_commit(
         &self,
         group: &str,
@@ -228,8 +234,9 @@ impl OurOffsets {
             };
             let target = Committed { offset, metadata };
 
-            // An offset is clamped if the destination's log is too short for it. Every round checks
-            // a clamped offset, and commits it only if it changes or must be renewed.
+            // An offset is clamped if it lies outside the destination's log. It then always differs
+            // from the source's, so every sync gets here. Commit it only if it has changed or must
+            // be renewed.
             if !known.is_freshly_committed(name.partition, offset) || current != Some(&target) {
                 consumer_offsets.insert(name.clone(), target);
             }
@@ -237,8 +244,8 @@ impl OurOffsets {
         (consumer_offsets, ahead)
     }
 
-    /// Notes a group's offsets on the destination, and those that are about to be committed.
-    /// Returns the state records to write first.
+    /// Called before `consumer_offsets` are committed for a group, with its current offsets on the
+    /// destination. Returns the state records to write first.
     pub(super) fn intend(
         &mut self,
         group: &Arc<str>,
@@ -309,7 +316,7 @@ mod tests {
             }
         }
 
-        /// Runs one round, and returns the offset that it commits.
+        /// Runs the offset sync once, and returns the offset that it commits.
         fn round(&mut self, source: i64, log: (i64, i64)) -> Option<i64> {
             Some(self.round_with(&at(source), log)?.offset)
         }
@@ -379,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inherited_offset_is_synced_only_after_the_group_is_rewound() {
+    fn a_group_that_read_truncated_records_is_synced_only_after_it_is_rewound() {
         let topic = partition().topic;
         let log = (0, 200);
         let key = group_offsets_key(&topic, &"g".into());
@@ -399,13 +406,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rewound_group_follows_the_source_even_if_its_state_record_is_unchanged() {
+    fn a_rewound_group_gets_the_source_offset_even_if_its_state_record_is_unchanged() {
         let mut mirror = Mirror::new();
         let log = (0, 100);
         assert_eq!(mirror.round(58, log), Some(58));
         assert_eq!(mirror.round(64, log), Some(64));
         mirror.ours.intend(&"g".into(), &at(64), &Offsets::new());
-        // A truncation at 58 removes the record, and the move to 58 writes the same record again.
+        // A truncation at 58 removes the state record, and rewinding the group to 58 writes the
+        // same state record again.
         mirror.ours.forget_outdated(&GroupRecords::new());
         mirror.at_destination = at(58);
         assert_eq!(mirror.round(14, log), Some(14));

@@ -1,8 +1,8 @@
 //! Offset sync normally waits until the records written before an offset are mirrored. If a topic
 //! lags for too long, it is *passed*: offsets are synced without waiting for it, so a failover may
-//! lose an application's output there. This file keeps a note in the state topic for each such
-//! topic, so that `status` and `failover` can name it. `commit_wait` decides which topics these
-//! are.
+//! lose an application's output there. This file keeps a *note*, a record in truemirror's state
+//! topic, for each such topic, so that `status` and `failover` can name it. `commit_wait` decides
+//! which topics these are.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,14 +14,16 @@ use crate::jobs::context::MirrorContext;
 
 type TopicNames = BTreeSet<Arc<str>>;
 
-/// The notes that this process has written or taken over.
+/// The topics whose notes this process has written, or has found in the state topic.
 #[derive(Debug, Default)]
 pub(super) struct PassedTopics {
-    /// The state topic surely has these notes.
+    /// The topics that certainly have a note.
     written: TopicNames,
-    /// The state topic may have these notes. The read model can be behind.
+    /// The topics that may have a note. They are tracked here because this process's view of the
+    /// state topic can lag.
     possible: TopicNames,
-    /// The topics whose notes this process now maintains from its own marks.
+    /// The topics whose notes this process is responsible for. It removes a note once it has seen
+    /// the topic catch up.
     adopted: TopicNames,
 }
 
@@ -30,15 +32,16 @@ impl PassedTopics {
         self.possible.is_empty()
     }
 
-    /// Takes over the notes of an earlier process or period of mirroring, except those of the
-    /// `left_out` topics. Returns their topics.
+    /// Takes responsibility for the notes that an earlier process or period of mirroring has left,
+    /// except those of the `left_out` topics. Returns the topics that it has added.
     pub(super) fn adopt(&mut self, context: &MirrorContext, left_out: &TopicNames) -> TopicNames {
-        // A topic that was stopped keeps its note for the operator.
+        // A topic that is no longer mirrored keeps its note for the operator, so stop tracking it.
         for known in [&mut self.written, &mut self.possible, &mut self.adopted] {
             known.retain(|topic| !left_out.contains(topic));
         }
 
-        // A partially loaded model may be missing the partitions of a noted topic.
+        // Until the state topic has been read completely, a note may be known while the partitions
+        // of its topic are not.
         let model = context.states.model();
         if !model.is_loaded() {
             return TopicNames::new();
@@ -52,8 +55,8 @@ impl PassedTopics {
         new
     }
 
-    /// Makes exactly these topics have the note. After an error, no offset that passes them may be
-    /// committed.
+    /// Writes and removes notes, so that exactly the `passed` topics have one. After an error, the
+    /// caller must not commit offsets that have not waited for these topics.
     pub(super) async fn record(
         &mut self,
         context: &MirrorContext,

@@ -17,7 +17,7 @@ use super::offsets::DestinationGroup;
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// For each of these brokers of the destination: its groups, and whether they have members.
+/// Returns, for each of these destination brokers, its groups and whether they have members.
 pub(super) async fn list_destination(
     context: &MirrorContext,
     brokers: impl Iterator<Item = BrokerId>,
@@ -33,7 +33,8 @@ pub(super) async fn list_destination(
     join_all(requests).await
 }
 
-/// By coordinator: these groups with their offsets. `shares` names the share groups.
+/// Fetches the offsets of these groups, and returns one result per group coordinator. `shares`
+/// names the share groups.
 pub(super) async fn read_named(
     cluster: &Cluster,
     groups: &[Arc<str>],
@@ -45,7 +46,8 @@ pub(super) async fn read_named(
         return Vec::new();
     }
 
-    // A missed short deadline would close the connection that all other jobs share.
+    // FindCoordinator gets the full request timeout instead of `limit`, which can be short. A
+    // timeout would close the connection that all other jobs share.
     let located = match coordinators(cluster, groups, cluster.options().request_timeout).await {
         Ok(located) => located,
         Err(error) => {
@@ -79,8 +81,8 @@ pub(super) async fn read_named(
     by_broker.keys().copied().zip(responses).collect()
 }
 
-/// Committed offsets of these groups at the destination. A group whose coordinator does not respond
-/// is left out: it waits for the next round.
+/// Fetches the committed offsets of these groups on the destination. A group whose coordinator does
+/// not respond is left out, and waits for the next run of the offset sync.
 pub(super) async fn read_destination(
     context: &MirrorContext,
     groups: &[Arc<str>],

@@ -1,6 +1,6 @@
-//! A cache of a mirror's state records about consumer groups, such as which offsets truemirror has
-//! committed. It is read from the state topic at the start of a sync round, and kept up to date
-//! with that round's writes. The caller chooses what to write.
+//! A cache of the records that a mirror keeps in truemirror's state topic about consumer groups,
+//! such as which offsets truemirror has committed. It is read at the start of each sync run (a
+//! *round*), and kept up to date with that round's writes. The caller chooses what to write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,19 +15,20 @@ use crate::jobs::context::MirrorContext;
 /// A new value for a key, or its removal.
 pub(crate) type Change = (GroupKey, Option<GroupValue>);
 
-/// The records of a mirror that this process coordinates.
+/// The state records about groups, for a mirror that this process coordinates.
 #[derive(Debug)]
 pub(crate) struct RoundRecords {
     states: Handle,
     mirror: Arc<str>,
     pub(crate) all: GroupRecords,
-    /// The records of groups that received a safe offset in a recreated topic in this round. They
-    /// keep their limits only until the copy has grown.
+    /// The keys of the groups whose offset was lost with a recreated topic, and cannot be restored
+    /// until more of the topic is mirrored. This round has given them a lower offset. Their state
+    /// records keep the offsets to restore (`limits`) only until the log has grown.
     pub(crate) awaiting_copy: Vec<GroupKey>,
 }
 
 impl RoundRecords {
-    /// The groups for which the mirror has committed offsets.
+    /// Returns the groups for which the mirror has committed offsets.
     pub(super) fn groups(&self) -> BTreeSet<Arc<str>> {
         all_recorded_offsets(&self.all)
             .map(|(_, group, _)| Arc::clone(group))
@@ -43,14 +44,16 @@ impl RoundRecords {
         })
     }
 
-    /// Writes the changes. After an error the round must not act on them, and the next round reads
-    /// the records again.
+    /// Writes the changes to the state topic. After an error the round must not act on them, and
+    /// the next round reads the state records again.
     pub(crate) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
         if changes.is_empty() {
             return Ok(());
         }
 
-        // The coordinator rejects the write if the inherited topics have changed since the read.
+        // An `Inherited` state record marks a topic whose consumer offsets predate this period of
+        // mirroring, so that groups may need rewinding. The write is rejected if those state
+        // records have changed since this round read them.
         let inherited = inherited_topics(&self.all);
         let is_written = self
             .states

@@ -1,5 +1,6 @@
-//! Distinguishes the topics of a switch or failover in progress from topics that were stopped
-//! earlier, for the final sync of consumer offsets. It sends no requests.
+//! A switch or failover ends the mirroring of a set of topics, which is called a *stop*. This file
+//! distinguishes the topics of the stop in progress from topics that were stopped earlier, for the
+//! final sync of consumer offsets. It sends no requests.
 //!
 //! The topics of one stop get their final sync one after another. Offsets in an application's input
 //! topic must wait for its output topic to be mirrored, even if that output has already had its
@@ -16,10 +17,11 @@ use truemirror_domain::state_topic::state::DesiredState;
 use super::inherited::is_given_back;
 use crate::jobs::context::MirrorContext;
 
-/// A new process counts all stopped topics as part of a running stop, until it has seen that none
-/// runs.
+/// Tracks the stop in progress. A new process cannot tell when a topic was stopped, so it counts
+/// all stopped topics as part of a running stop, until it has seen that none is running.
 #[derive(Debug, Default)]
 pub(super) struct RunningStop {
+    /// True if no stop was in progress at the last check.
     is_over: bool,
     earlier_topics: BTreeSet<Arc<str>>,
     first_round_at: Option<Instant>,
@@ -31,7 +33,7 @@ impl RunningStop {
         &self.earlier_topics
     }
 
-    /// The time since the first call during this stop.
+    /// Returns the time since this method was first called during the current stop.
     pub(super) fn waited(&mut self) -> Duration {
         self.first_round_at
             .get_or_insert_with(Instant::now)
@@ -45,6 +47,7 @@ impl RunningStop {
         }
     }
 
+    /// Checks in the state topic whether a stop is in progress, and updates the earlier topics.
     pub(super) fn follow(&mut self, context: &MirrorContext) {
         let model = context.states.model();
         let stopped = model.pick_topics(&context.mirror, |topic| {

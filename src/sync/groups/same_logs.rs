@@ -19,8 +19,8 @@ use truemirror_verify::last_record::is_in_original;
 
 use crate::jobs::context::MirrorContext;
 
-/// The timeouts for one partition, and for all partitions of a round. They are short because a stop
-/// waits for its last round.
+/// The timeouts for one partition, and for all partitions in one run of the offset sync. They are
+/// short, because a switch or failover waits for the final run.
 pub(super) const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -30,20 +30,21 @@ pub(super) const AT_ONCE: usize = 16;
 /// The result of a comparison that has not found both logs equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mismatch {
-    /// The original has lost the last record of the copy.
+    /// The original log no longer has the last record of its mirrored copy.
     Differs,
     /// A cluster has not responded in time.
     Unknown,
 }
 
 /// The partitions whose logs were equal, each with the source's leader epoch at that time. A log
-/// loses its end only with a new epoch.
+/// can lose its end only when the leader epoch changes, so the result holds until then.
 #[derive(Debug, Default)]
 pub(super) struct SameLogs(BTreeMap<TopicPartition, LeaderEpoch>);
 
 impl SameLogs {
-    /// Compares the ends of these copies with the source, once for each leader epoch. The source's
-    /// metadata must be newer than the offsets of its groups.
+    /// Looks up the last record of each of these destination logs on the source, once per leader
+    /// epoch. Returns the partitions that were not found equal. The source's metadata must have
+    /// been fetched after the offsets of its groups, so that it shows any new epoch.
     pub(super) async fn mismatches(
         &mut self,
         context: &MirrorContext,
@@ -78,21 +79,23 @@ impl SameLogs {
     }
 }
 
-/// A copy whose last record is looked up in its original.
+/// A mirrored partition (`copy`) whose last record is to be looked up in the partition that it was
+/// mirrored from (`original`).
 pub(super) struct LastRecordCheck {
     pub(super) original: Log,
     pub(super) copy: Log,
-    /// The start and the high watermark of the copy.
+    /// The log start offset and the high watermark of the copy.
     pub(super) range: RangeInclusive<i64>,
 }
 
-/// The log that a cluster has under this name now.
+/// Returns a reader for the partition that the cluster currently has under this name.
 pub(super) fn log_at(cluster: &Cluster, name: &TopicPartition) -> Log {
     let topic_id = cluster.leaders().topic_id(&name.topic);
     Log::new(cluster, name, topic_id).within(PARTITION_TIMEOUT)
 }
 
-/// Compares in this order, as long as a round has time. The results have the names of the copies.
+/// Runs the comparisons in order until `ROUND_TIMEOUT`. Returns those that did not find the logs
+/// equal, keyed by the copy's partition.
 pub(super) async fn compare_all(
     comparisons: Vec<LastRecordCheck>,
 ) -> BTreeMap<TopicPartition, Mismatch> {
@@ -105,10 +108,10 @@ pub(super) async fn compare_all(
     compared.into_iter().flatten().collect()
 }
 
-/// `None` if the original has the last record of the copy.
+/// Returns `None` if the original has the last record of the copy.
 async fn compare(comparison: &LastRecordCheck, deadline: Instant) -> Option<Mismatch> {
-    // A timeout polls once, also after its deadline. Thousands of such requests would hold up the
-    // connection.
+    // `timeout_at` polls its future once even after the deadline, which would send a request.
+    // Thousands of such requests would hold up the connection.
     if Instant::now() >= deadline {
         return Some(Mismatch::Unknown);
     }

@@ -1,5 +1,5 @@
-//! Defines which partitions and groups a round of consumer offset sync covers: everything that is
-//! mirrored, only the groups that commit often, or the topics of a stop or switch. It sends no
+//! Defines which partitions and groups one run of consumer offset sync covers: everything that is
+//! mirrored, only the groups that commit often, or the topics of a switch or failover. It sends no
 //! requests.
 
 use std::collections::BTreeSet;
@@ -12,20 +12,21 @@ use truemirror_domain::types::TopicPartition;
 use super::offsets::Copies;
 use crate::jobs::context::MirrorContext;
 
-/// The partitions that a round syncs.
+/// The partitions whose consumer offsets one run syncs.
 pub(super) enum Scope {
     /// All partitions that are mirrored.
     All,
     /// The same partitions, but only for these groups.
     Busy(BTreeSet<Arc<str>>),
-    /// The stopped partitions of these topics, before other clients may write to the topics.
+    /// The final sync for these topics. It covers their partitions once mirroring has stopped, and
+    /// before other clients may write to them.
     Stopped(BTreeSet<Arc<str>>),
-    /// The mirrored partitions of these topics, before their switch stops them.
+    /// The mirrored partitions of these topics, before a planned switch stops mirroring them.
     Switching(BTreeSet<Arc<str>>),
 }
 
 impl Scope {
-    /// The partitions that are in this scope, by the current state of the mirror.
+    /// Returns the partitions that are in this scope, given the current state of the mirror.
     pub(super) fn copies(&self, context: &MirrorContext) -> Copies {
         let model = context.states.model();
         let topics = model.pick_topics(&context.mirror, |topic| {
@@ -61,8 +62,8 @@ impl Scope {
         }
     }
 
-    /// The offset at which a partition was stopped. Later offsets of the two logs mean different
-    /// records.
+    /// Returns the offset at which mirroring of a partition was stopped, in the `Stopped` scope.
+    /// From there on, the same offset refers to different records on the two clusters.
     pub(super) fn stop_offset(
         &self,
         context: &MirrorContext,
@@ -81,7 +82,8 @@ impl Scope {
 pub(super) fn receives_records(partition: &PartitionValue) -> bool {
     match partition.state {
         PartitionState::Mirroring | PartitionState::EpochFencing => true,
-        // A bulk fill copies records in this state.
+        // A compacted log can already be copied in this state, with placeholder records that the
+        // log cleaner removes later.
         PartitionState::LogTruncation => partition.fill_stage.needs_cleaner(),
         _ => false,
     }

@@ -1,5 +1,5 @@
-//! Collects the results of one round of consumer offset sync: counters for the log and the metrics,
-//! and the most serious error, which becomes the outcome of the round.
+//! Collects the results of one run (a *round*) of consumer offset sync: counters for the log and
+//! the metrics, and the most serious error, which becomes the outcome of the round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -221,8 +221,9 @@ impl RoundStats {
         self.outcome_if_awaited(FailureEnd::Retry)
     }
 
-    /// A switch waits for members: a cluster that returns from a disaster still lists its dead
-    /// consumers until their sessions time out.
+    /// Returns the outcome of a round for a planned switch. Here an error due to active group
+    /// members is retriable, so that the switch waits for them. A cluster that returns from a
+    /// disaster still lists its dead consumers until their sessions time out.
     pub(super) fn outcome_of_switch(&self) -> Result<(), RoundError> {
         self.outcome_if_awaited(FailureEnd::MembersLeave)
     }
@@ -247,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn active_members_fail_a_periodic_round_but_are_retriable_for_a_switch() {
+    fn active_group_members_fail_a_periodic_sync_but_are_retriable_in_a_planned_switch() {
         let mut stats = RoundStats::default();
         stats.note_retriable("loading".to_owned());
         stats.note_members("members".to_owned());

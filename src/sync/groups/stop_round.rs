@@ -1,6 +1,6 @@
-//! The *last round* of offset sync, which runs when topics are stopped and before they become
-//! writable. It syncs the final consumer offsets if the source responds, and then makes sure that
-//! no synced group is left with an offset outside the log. It never waits for a dead source.
+//! The *last round* of offset sync, which runs when mirroring of topics is stopped and before they
+//! become writable. It syncs the final consumer offsets if the source responds, and then makes sure
+//! that no synced group is left with an offset outside the log. It never waits for a dead source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +17,17 @@ use super::scope::Scope;
 use super::{invalid_offsets, source_wait};
 use crate::jobs::RoundError;
 
-/// Pause before a last round is repeated, because a coordinator moves or loads.
+/// The pause before a last round is repeated, for example because a group coordinator is moving or
+/// loading.
 const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// The maximum number of attempts at a last round in which a broker does not respond.
 const LAST_ROUND_TRIES: u32 = 4;
 
 impl OffsetCopy {
-    /// No later round makes up for a topic's last round, so it is repeated after a retriable error.
-    /// True if all offsets were synced. `last_error` survives a cancellation of this call.
+    /// Syncs the final offsets, and returns true if all were synced. No later sync makes up for
+    /// this one, so it is repeated after a retriable error. The error is stored in `last_error`, so
+    /// that the caller has it even if it cancels this call.
     async fn sync_final_offsets(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
         let mut unreached_rounds = 0_u32;
         while unreached_rounds < LAST_ROUND_TRIES {
@@ -60,8 +62,8 @@ impl OffsetCopy {
         source_wait::until_source_responds(&self.context, &topics).await;
         let scope = Scope::Stopped(topics.into_iter().collect());
 
-        // If no stop waits any more, the round must end: other clients may write to the topics,
-        // and may commit their own offsets.
+        // The round must end once all requesters have stopped waiting for it. They then make the
+        // topics writable, and clients may commit their own offsets.
         let abandoned = join_all(requests.iter_mut().map(|(_, done)| done.closed()));
         tokio::select! {
             biased;
@@ -75,7 +77,7 @@ impl OffsetCopy {
 
         self.forget_stopped();
         for (_, done) in requests {
-            // The stop may have given up.
+            // The requester may have timed out.
             done.send(()).ok();
         }
     }
@@ -127,8 +129,8 @@ impl OffsetCopy {
         }
     }
 
-    /// True if the source has not responded lately, and does not respond now. A failover must not
-    /// wait for it.
+    /// Returns true if the source has not responded lately, and does not respond to a probe now. A
+    /// failover must not wait for such a source.
     async fn is_source_unresponsive(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
         let last_contact = contact.view();
@@ -136,7 +138,7 @@ impl OffsetCopy {
             _ if has_failed || last_contact.error.is_some() => GROUPS_WAIT,
             Some(since) if since < LAST_ROUND => return false,
             Some(_) => GROUPS_WAIT,
-            // A process that has just started has no connection yet.
+            // A process that has just started has no connection yet, so it allows more time.
             None => LAST_ROUND
                 .saturating_sub(self.started_at.elapsed())
                 .max(GROUPS_WAIT),
@@ -146,7 +148,7 @@ impl OffsetCopy {
             let no_topics = Topics::Named(Vec::new());
             self.context.source.refresh(no_topics).await.is_ok()
         };
-        // A single lost connection proves nothing.
+        // Probe twice, because a single lost connection does not mean that the source is down.
         let probe_twice = async { probe().await || probe().await };
         let has_responded = timeout(limit, probe_twice).await == Ok(true);
 

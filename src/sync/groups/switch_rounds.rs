@@ -1,5 +1,6 @@
-//! The channel through which a planned switch asks the offset sync loop to sync the consumer
-//! offsets of its topics immediately, and learns whether all of them were synced.
+//! The channel through which a planned switch, which moves applications to the destination, asks
+//! the offset sync loop to sync the consumer offsets of its topics immediately. The switch learns
+//! whether all of them were synced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ pub struct SwitchRoundRequest {
     pub(super) done: oneshot::Sender<Result<(), RoundError>>,
 }
 
-/// Requests rounds that succeed only if every offset was synced.
+/// Requests runs of the offset sync that succeed only if every offset was synced.
 #[derive(Clone, Debug)]
 pub struct SwitchRounds(mpsc::Sender<SwitchRoundRequest>);
 
@@ -25,7 +26,8 @@ impl SwitchRounds {
         (Self(sender), receiver)
     }
 
-    /// The caller sets the timeout.
+    /// Syncs the consumer offsets of these topics, and returns the result. It has no timeout, so
+    /// the caller must set one.
     pub async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
         let (done, result) = oneshot::channel();
         // If the loop has ended, `done` is dropped.

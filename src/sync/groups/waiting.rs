@@ -1,7 +1,8 @@
-//! The queues of source offsets that cannot be synced yet. An offset waits until the destination
-//! has reached its *marks*: the source's log end offsets at the time it was read. It is then
-//! *cleared*, and may be committed. `domain::groups::marks` decides when the marks are reached.
-//! This file sends no requests.
+//! The queues of source consumer offsets that cannot be synced yet. An offset waits until the
+//! destination has reached its *marks*: the source's log end offsets at the time it was read.
+//! Otherwise a failover could keep an application's progress but lose its output. The offset is
+//! then *cleared*, and may be committed. `domain::groups::marks` decides when the marks are
+//! reached. This file sends no requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use truemirror_kafka::consumer_groups::offsets::Committed;
 
 use super::invalid_offsets::commit_of;
 
-/// The maximum number of waiting offsets for a group and partition. Another one replaces the
-/// newest.
+/// The maximum number of waiting offsets for a group and partition. When the queue is full, a new
+/// offset replaces the newest one.
 const MAX_WAITING_OFFSETS: usize = 64;
 
 /// True if the source's offset covers work that the destination's offset does not. Parallel
@@ -24,7 +25,7 @@ pub(super) fn is_ahead(source: &Committed, destination: Option<&Committed>) -> b
         .is_none_or(|destination| source.offset >= destination.offset && source != destination)
 }
 
-/// A committed offset as one round read it.
+/// A committed offset as one run of the offset sync read it.
 #[derive(Debug)]
 pub(super) struct ObservedOffset {
     pub(super) commit: Committed,
@@ -39,15 +40,15 @@ pub(super) struct ObservedOffset {
 pub(super) struct OffsetQueue {
     /// The newest offset that may be committed.
     cleared: Option<Committed>,
-    /// The oldest comes first.
+    /// The offsets that are not cleared yet, oldest first.
     waiting: VecDeque<ObservedOffset>,
-    /// When a round last found the group ahead of the destination.
+    /// When the sync last found the group's source offset ahead of the destination's.
     seen_at: Option<Instant>,
 }
 
 impl OffsetQueue {
-    /// Notes that a round found the group at `offset`. Higher offsets are dropped, because the
-    /// group was rewound and must read those records again.
+    /// Called when the sync has found the group at `offset` on the source. Higher offsets are
+    /// dropped, because the group was rewound and must read those records again.
     pub(super) fn see(&mut self, offset: i64, now: Instant) {
         self.seen_at = Some(now);
         self.cleared.take_if(|cleared| cleared.offset > offset);
@@ -58,7 +59,7 @@ impl OffsetQueue {
         !self.waiting.is_empty()
     }
 
-    /// Adds an offset. Returns false if an earlier round has already read it.
+    /// Adds an offset. Returns false if the sync has already read it before.
     pub(super) fn push(&mut self, mut read: ObservedOffset) -> bool {
         let newest = self.waiting.back().map(|newest| &newest.commit);
         if newest.or(self.cleared.as_ref()) == Some(&read.commit) {
@@ -75,7 +76,7 @@ impl OffsetQueue {
     }
 }
 
-/// By group and partition.
+/// The queue of each group and partition.
 #[derive(Debug, Default)]
 pub(super) struct WaitingOffsets(BTreeMap<Arc<str>, BTreeMap<TopicPartition, OffsetQueue>>);
 
@@ -110,7 +111,7 @@ impl WaitingOffsets {
         }
     }
 
-    /// The newest offset that the group may have on the destination, where it currently has
+    /// Returns the newest offset that the group may have on the destination, where it currently has
     /// `current`.
     ///
     /// A consumer without a committed offset applies `auto.offset.reset`, and may skip to the end.
@@ -128,8 +129,8 @@ impl WaitingOffsets {
         newest.or(current).cloned().unwrap_or_else(|| commit_of(0))
     }
 
-    /// Drops the offsets of groups that no round has found ahead of the destination after `since`,
-    /// except in the partitions that `kept` accepts.
+    /// Drops the offsets of groups that the sync has not found ahead of the destination after
+    /// `since`, except in the partitions that `kept` accepts.
     pub(super) fn forget_unseen(&mut self, since: Instant, kept: impl Fn(&TopicPartition) -> bool) {
         self.0.retain(|_, queues| {
             queues.retain(|name, queue| queue.seen_at >= Some(since) || kept(name));
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_gets_its_newest_released_offset_unless_it_was_rewound() {
+    fn a_group_gets_the_newest_offset_whose_wait_is_over_unless_it_was_rewound() {
         let (group, name) = (Arc::from("billing"), TopicPartition::new("orders", 0));
         let begin = Instant::now();
         let at = |second| begin + Duration::from_secs(second);

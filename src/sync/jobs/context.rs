@@ -35,13 +35,13 @@ pub struct MirrorContext {
     pub source_cluster_id: Option<Arc<str>>,
     /// How far each topic has been prepared for mirroring.
     pub topics: watch::Receiver<Arc<TopicSet>>,
-    /// The state topic.
+    /// Access to the internal topic in which truemirror stores its state.
     pub states: Handle,
     /// Every metric.
     pub metrics: Metrics,
     /// The outcomes of jobs.
     pub jobs: Arc<Jobs>,
-    /// Time between two rounds of a job without an interval of its own.
+    /// The time between two runs of a job without an interval of its own.
     pub refresh_interval: Duration,
     /// How long each response may take.
     pub request_timeout: Duration,
@@ -60,7 +60,8 @@ impl fmt::Debug for MirrorContext {
 }
 
 impl MirrorContext {
-    /// The commands for one cluster, for messages to operators.
+    /// Returns the builder of Kafka command lines for one cluster, for use in messages to
+    /// operators.
     #[doc(hidden)]
     pub fn tools(&self, side: Side) -> Tools {
         match side {
@@ -76,8 +77,8 @@ impl MirrorContext {
         }
     }
 
-    /// False if the reverse mirror is the one that copies quotas and group configs. Two directions
-    /// would undo each other's changes.
+    /// Returns false if the reverse mirror is the one that copies quotas and group configs. If both
+    /// directions copied them, they would undo each other's changes.
     pub(crate) fn copies_cluster_settings(&self) -> bool {
         let pairing = self.states.pairing(&self.mirror);
         pairing.is_none_or(|pairing| pairing.copies_cluster_settings())

@@ -29,7 +29,7 @@ use self::reads::LastReads;
 pub enum RoundError {
     /// A broker is not responding. This is reported once for the cluster, not by each job.
     Unreached(String),
-    /// A retriable error, for example while a coordinator is loading. It is logged only if it
+    /// A retriable error, for example while a group coordinator is loading. It is logged only if it
     /// persists.
     Passing(String),
     /// An error that needs an operator. It says what was rejected, and what to do.
@@ -58,7 +58,7 @@ pub struct Jobs {
     repeats: Mutex<Option<i64>>,
     commit_age: Mutex<Option<CommitAge>>,
     last_reads: Mutex<LastReads>,
-    /// Asks each job for a round now.
+    /// For each job, a channel that requests an immediate round.
     requests: Mutex<BTreeMap<JobName, tokio::sync::mpsc::Sender<rounds::Reply>>>,
 }
 
@@ -98,25 +98,27 @@ impl Jobs {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The reads of the jobs that are not older than `max_age`.
+    /// Returns the differences and failures that the jobs have found within the last `max_age`.
     #[doc(hidden)]
     pub fn recent_reads(&self, max_age: Duration) -> JobReads {
         self.last_reads().recent(max_age)
     }
 
-    /// True once after a job has failed or recovered, or has found something that affects a switch.
+    /// Returns true if, since the last call, a job has failed or recovered, or has found something
+    /// that affects whether applications can switch to the destination.
     #[doc(hidden)]
     pub fn take_readiness_change(&self) -> bool {
         std::mem::take(&mut self.last_reads().has_readiness_change)
     }
 
-    /// Stores the topics whose final configs the destination would not accept.
+    /// Stores the topics for which the destination would reject the configs that are to be restored
+    /// when mirroring stops.
     #[doc(hidden)]
     pub fn validated_final_configs(&self, blockers: Vec<ClusterDifference>) {
         self.last_reads().validated_final_configs(blockers);
     }
 
-    /// Stores the reason why the producer IDs of both clusters may overlap.
+    /// Stores a warning that both clusters may hand out the same producer IDs, or clears it.
     #[doc(hidden)]
     pub fn compared_producer_ids(&self, warning: Option<ClusterDifference>) {
         self.last_reads().compared_producer_ids(warning);
@@ -207,8 +209,8 @@ impl Jobs {
         }
     }
 
-    /// Shows how many records groups would have read again after a failover before the last round;
-    /// `None` if another process knows it.
+    /// Publishes how many records groups would have read again, had a failover happened just before
+    /// the last round. `None` removes the metric, because another process syncs the offsets.
     pub fn show_repeats(&self, records: Option<i64>) {
         let labels = [&*self.mirror];
         match records {
@@ -225,7 +227,7 @@ impl Jobs {
         *self.repeats.lock().unwrap_or_else(PoisonError::into_inner) = records;
     }
 
-    /// The number that was shown last.
+    /// Returns the number that was last passed to `show_repeats`.
     pub fn repeats(&self) -> Option<i64> {
         *self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -248,7 +250,7 @@ impl Jobs {
         age.as_ref().map(CommitAge::now)
     }
 
-    /// Forgets the job, because another process runs it now and shows its outcome.
+    /// Forgets the job, because another process runs it now and reports its outcome.
     pub fn rest(&self, job: JobName) {
         self.last_reads().forget(job);
         let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);

@@ -11,8 +11,8 @@ use super::context::MirrorContext;
 #[derive(Clone, Copy, Debug)]
 pub enum Pause {
     For(Duration),
-    /// At least this long. Then until the state topic or its coordinator has changed since the
-    /// round began, or until the deadline.
+    /// Wait at least this long. Then wait until the deadline, if any, or until the state topic or
+    /// the process that writes it has changed since the round began.
     UntilChange(Duration, Option<Instant>),
 }
 
@@ -20,14 +20,14 @@ pub enum Pause {
 pub trait Periodic: Send {
     fn round(&mut self) -> impl Future<Output = Pause> + Send;
 
-    /// Another event that counts as a change. Must be cancel safe.
+    /// Completes when a job-specific event should end a `Pause::UntilChange`. Must be cancel safe.
     fn changed(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 }
 
-/// Runs rounds until the mirror stops. Never ends earlier, because the end of a job ends its
-/// mirror.
+/// Runs rounds until the mirror stops. It never returns earlier, because a mirror shuts down when
+/// one of its jobs ends.
 pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
     let mut records = context.states.model().watch();
     let mut loaded = context.states.watch_loaded();
@@ -64,7 +64,7 @@ pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
 
 /// Runs `work` after each `pause` while this process coordinates the mirror, until the mirror
 /// stops. Unlike [`repeat`], it begins with the pause, and work that is due at the moment of the
-/// stop still begins.
+/// shutdown still begins.
 pub(crate) async fn repeat_after_pause<F: Future>(
     context: &MirrorContext,
     pause: Duration,

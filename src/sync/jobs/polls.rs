@@ -13,7 +13,7 @@ pub(crate) const PAUSES: Backoff = Backoff {
     cap: Duration::from_secs(1),
 };
 
-/// The polls of one wait.
+/// The backoff state and the deadline of one polling loop.
 pub(crate) struct Polls {
     pauses: Backoff,
     deadline: Instant,

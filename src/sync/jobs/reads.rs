@@ -18,16 +18,18 @@ pub(crate) struct LastReads {
     comparisons: BTreeMap<JobName, Dated<Vec<ClusterDifference>>>,
     failures: BTreeMap<JobName, Dated<ClusterDifference>>,
     unequal_groups: Option<Dated<BTreeSet<Arc<str>>>>,
-    /// The result of the last complete round for all groups.
+    /// The result of the last offset sync that could read all groups.
     synced: SyncedGroups,
-    /// The groups with members on the destination, and the offsets that are ahead there.
+    /// The number of groups with members on the destination, plus the number of offsets that are
+    /// higher there than on the source.
     conflicting_groups: u64,
-    /// The topics whose final configs the destination would not accept.
+    /// The topics for which the destination would reject the configs that are to be restored when
+    /// mirroring stops.
     final_configs: Option<Dated<Vec<ClusterDifference>>>,
-    /// Why the producer IDs of both clusters may overlap.
+    /// A warning that both clusters may hand out the same producer IDs.
     producer_ids: Option<ClusterDifference>,
-    /// True if something changed that the other site should learn before the next regular
-    /// comparison.
+    /// True if something has changed that affects readiness. The truemirror processes at the other
+    /// cluster should learn of it before the next regular readiness check.
     pub(super) has_readiness_change: bool,
 }
 
@@ -59,13 +61,13 @@ impl<T> Dated<T> {
 }
 
 impl LastReads {
-    /// Stores the differences that a round found, before it changed anything.
+    /// Stores the differences that a run of the job found, before it changed anything.
     pub(crate) fn compared(&mut self, job: JobName, differences: Vec<ClusterDifference>) {
         self.comparisons.insert(job, Dated::now(differences));
     }
 
-    /// Stores the result of a round for all groups. `unequal` is `None` if it could not read all of
-    /// them.
+    /// Stores the result of an offset sync of all groups. `unequal` has the groups that are out of
+    /// sync, and is `None` if not all groups could be read.
     pub(crate) fn compared_groups(
         &mut self,
         unequal: Option<BTreeSet<Arc<str>>>,
@@ -130,7 +132,8 @@ impl LastReads {
         }
     }
 
-    /// An error expires too: a job that still has it renews it in each round.
+    /// Returns the results that are not older than `max_age`. Errors expire too, since a job that
+    /// keeps failing stores its error again in each run.
     pub(super) fn recent(&self, max_age: Duration) -> JobReads {
         let mut reads = JobReads {
             synced_topics: Arc::clone(&self.synced.topics),
@@ -139,7 +142,8 @@ impl LastReads {
         };
         for (job, comparison) in &self.comparisons {
             reads.ages.insert(*job, comparison.at.elapsed());
-            // The failure of a job explains its differences.
+            // If a job is failing, only the failure is reported, because it explains the job's
+            // differences.
             if !self.failures.contains_key(job) {
                 reads
                     .differences

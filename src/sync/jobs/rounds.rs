@@ -26,7 +26,7 @@ pub(crate) struct Schedule {
 
 /// A job whose rounds have outcomes that the status shows.
 pub(crate) trait ReportedJob: Send {
-    /// Runs one round. `None` says that there was nothing to do, or that it was not time yet.
+    /// Runs one round. Returns `None` if there was nothing to do, or if the work was not due yet.
     fn round(&mut self) -> impl Future<Output = Option<Result<(), RoundError>>> + Send;
 
     /// Runs instead of a round while another process coordinates the mirror.
@@ -64,12 +64,13 @@ pub(crate) async fn run_rounds(
 pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 
 impl Jobs {
-    /// Copies the last changes of ACLs, quotas and the configs of groups. Returns the jobs that
-    /// have failed.
+    /// Runs the jobs for ACLs, quotas and group configs one final time, so that they copy the
+    /// latest changes. Returns the jobs that have failed.
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
-        // The ACL job runs twice, because only the second round removes an ACL.
+        // The ACL job runs twice, because it removes an ACL only in the second round that finds it
+        // obsolete.
         let jobs = [
             JobName::Acls,
             JobName::Quotas,
@@ -112,12 +113,13 @@ impl<R: ReportedJob> Runner<'_, R> {
         let deadline = self.schedule.deadline;
         if !context.states.coordinates(&context.mirror) {
             context.jobs.rest(self.job);
-            // The next call does what is left.
+            // After a timeout, the next call does the rest.
             timeout(deadline, self.work.rest()).await.ok();
             return Ok(());
         }
 
-        // A partially loaded model may show a stopped topic as mirrored.
+        // Until the state topic has been read completely, a topic that is no longer mirrored may
+        // appear to be.
         context.states.model().until_loaded().await;
 
         let late = || RoundError::Failed(format!("the sync took longer than {deadline:?}"));

@@ -1,6 +1,6 @@
 //! Checks by topic ID that both clusters still have the mirrored topics. Configs and consumer
 //! offsets are requested by name, and a topic may have been recreated under that name since the
-//! last listing. `sync::topics` handles topics that are missing.
+//! last metadata refresh. `sync::topics` handles topics that are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub fn is_same(mirrored: TopicId, metadata: &TopicMetadata) -> bool {
         && compare_topic_ids(mirrored, Some(metadata.topic_id), 0) == TopicIdentity::Same
 }
 
-/// The ids of the original and of the copy.
+/// Returns the IDs of the source topic and the destination topic from a topic's state record.
 pub(crate) fn topic_ids(record: &TopicValue) -> BySide<TopicId> {
     BySide {
         source: record.source_topic_id,

@@ -1,7 +1,7 @@
-//! When a topic is stopped, the source may have partitions that the destination does not have yet.
-//! The stop waits until they are created and being mirrored, so that their records are not lost.
-//! This file tracks those waits, and ends them. `domain::failover::additions` decides how long a
-//! stop may wait.
+//! When the mirroring of a topic is told to end (a *stop*), the source may have partitions that the
+//! destination does not have yet. The stop waits until they are created and being mirrored, so that
+//! their records are not lost. This file tracks those waits, and ends them.
+//! `domain::failover::additions` decides how long a stop may wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,26 +18,27 @@ use super::events::{Effect, Event, Listing};
 use super::table::TopicTable;
 use super::topic::Topic;
 
-/// The pause between listings while a stop waits. Each process must see the new partitions at the
-/// destination.
+/// The pause between two *listings*, Metadata requests for all topics, while a stop waits. Each
+/// process must see the new partitions on the destination.
 pub(super) const LISTINGS: Duration = Duration::from_millis(500);
 
 /// A stop that waits for new partitions.
 #[derive(Debug)]
 struct WaitingStop {
     since: Instant,
-    /// The source's number of partitions, from a listing that began after the stop.
+    /// The topic's number of partitions on the source, from a Metadata request that was sent after
+    /// the stop began.
     listed: Option<i32>,
     failed_listings: u32,
 }
 
-/// The stops of a mirror that wait until the source's new partitions are added to the copies.
+/// The stops of a mirror that wait until the source's new partitions are added on the destination.
 #[derive(Debug, Default)]
 pub(super) struct Additions {
     stops: BTreeMap<Arc<str>, WaitingStop>,
-    /// The start of the last listing.
+    /// When the last Metadata request for all topics was sent.
     listing_began: Option<Instant>,
-    /// The end of a wait is being written.
+    /// True while the end of some waits is being written to the state topic.
     is_writing: bool,
 }
 
@@ -46,8 +47,9 @@ impl Additions {
         self.listing_began = Some(Instant::now());
     }
 
-    /// Handles a listing of the source. A listing that began before a stop says nothing about that
-    /// stop.
+    /// Handles the source's response to a Metadata request for all topics. It is ignored for stops
+    /// that began after the request, because it may be missing partitions that were added just
+    /// before them.
     pub(super) fn on_listed(&mut self, source: &Listing) {
         let began = self.listing_began;
         let stops = self.stops.iter_mut();
@@ -66,8 +68,8 @@ impl Additions {
         self.is_writing = false;
     }
 
-    /// Finds the waiting stops. Returns the longest pause before the next listing, or `None` if no
-    /// stop waits.
+    /// Finds the waiting stops. Returns the longest allowed pause before the next Metadata request,
+    /// or `None` if no stop waits.
     pub(super) fn update(&mut self, context: &Context) -> Option<Duration> {
         let topics = context.pick(|topic| topic.stop_adds);
         self.stops.retain(|name, _| topics.contains_key(name));
@@ -87,7 +89,7 @@ impl Additions {
     }
 
     /// Ends the waits that are over. `unheard` is the time since the source's last response. Only
-    /// the mirror's coordinator may call this.
+    /// the process that coordinates the mirror may call this.
     pub(super) fn end_waits(
         &mut self,
         context: &Context,
@@ -139,8 +141,8 @@ impl Additions {
     }
 }
 
-/// `Ok` if all partitions of the source are being copied, or the reason why they cannot be. `None`
-/// while the stop must wait.
+/// Returns `Ok` if all partitions of the source are being copied, or the reason why they cannot be.
+/// Returns `None` while the stop must keep waiting.
 fn outcome<'t>(
     context: &Context,
     topic: Option<&'t Topic>,

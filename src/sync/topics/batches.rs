@@ -12,11 +12,12 @@ use futures::future::{BoxFuture, WeakShared};
 /// A request waits this long for further topics.
 const GATHER: Duration = Duration::from_millis(2);
 
-/// It also waits for the previous request, at most this long. So a busy cluster gets fewer and
-/// larger requests.
+/// A request also waits for the response to the previous one, at most this long. So a busy cluster
+/// gets fewer and larger requests.
 const MAX_WAIT_FOR_PREVIOUS: Duration = Duration::from_secs(1);
 
-/// A controller rejects a request that writes more than 10,000 records to its metadata log.
+/// The maximum number of metadata records that one request may cause. A controller rejects a
+/// request that writes more than 10,000 records to its metadata log.
 const MAX_METADATA_RECORDS: usize = 5_000;
 
 struct OpenBatch<T, R> {
@@ -37,8 +38,9 @@ impl<T, R> Default for RequestBatches<T, R> {
 }
 
 impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
-    /// The response to a request that includes `item`. `metadata_records` is how many records the
-    /// item makes the controller write. Only the `send` of a request's first item is used.
+    /// Adds `item` to a request for `receiver`, and returns the future response. `metadata_records`
+    /// is how many records the item makes the controller write. Only the `send` of a request's
+    /// first item is used.
     pub(super) fn join<F: Future<Output = R> + Send>(
         &self,
         receiver: &str,
@@ -95,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn items_share_a_request_until_it_is_full_or_sent() {
+    async fn items_are_batched_into_one_request_until_it_is_full_or_sent() {
         let batches = RequestBatches::default();
         let join = |receiver, item: u8, metadata_records| {
             batches.join(receiver, item, metadata_records, std::future::ready)

@@ -1,6 +1,9 @@
-//! Keeps a note in the state topic that a topic is compacted, or up to which offsets it once was.
-//! Each cluster compacts on its own, so their logs can have different holes even after
-//! `cleanup.policy` has changed. The note tells later log comparisons not to count those holes as
+//! Keeps a *note*, a record in truemirror's state topic, about a topic's compaction. The note is
+//! *open* while the topic is compacted. When compaction is turned off, it is *closed* with the
+//! offsets up to which the topic may have been compacted.
+//!
+//! Each cluster compacts on its own, so the two logs can be missing different offsets even after
+//! `cleanup.policy` has changed. The note tells later log comparisons not to count that as
 //! divergence.
 
 use std::sync::Arc;
@@ -44,14 +47,14 @@ pub(super) async fn note_end_of_compaction(
         _ => return Ok(()),
     };
 
-    // Both topics were created again since, so no log has the holes that the note explains.
+    // Both topics have been recreated since the note was written, so it applies to neither log.
     if !note.is_about(ids) {
         return context.remove_note(topic, NoteKind::Compacted).await;
     }
 
-    // A partition without a leader must not delay mirroring of the others. The note then stays open
-    // until the overrides are next applied. That is harmless: comparisons only accept more holes
-    // meanwhile.
+    // A partition without a leader must not delay mirroring of the others. If the end offsets
+    // cannot be read, the note stays open until the topic's config overrides are next applied. That
+    // is harmless: comparisons only tolerate more missing offsets meanwhile.
     let requests = &context.requests;
     let ends = requests.ends(&context.source, topic, OffsetKind::HighWatermark);
     let Ok(ends) = ends.await else {
@@ -68,7 +71,8 @@ pub(super) async fn note_end_of_compaction(
     Ok(())
 }
 
-/// The notes about the topics with these ids.
+/// Returns the compaction notes about the topics with these IDs, from the state topics of both
+/// clusters.
 pub(super) fn notes(context: &Context, topic: &Arc<str>, ids: BySide<TopicId>) -> CompactionNotes {
     let here = context.states.model();
     compaction_notes(&context.mirror, here, context.upstream.model(), topic, ids)

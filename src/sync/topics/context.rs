@@ -1,6 +1,8 @@
 //! Defines the `Context` that all code for creating, configuring and repairing a mirror's topics
-//! shares: both clusters, the settings, and accessors for each topic's record and notes in the
-//! state topic. It sends no requests about topics to the clusters; `requests` and `describe` do.
+//! shares: both clusters, the settings, and accessors for truemirror's state topic. There each
+//! mirrored topic has one main *state record*, and may have *notes*, which are further records with
+//! one fact each. This file sends no requests about topics to the clusters; `requests` and
+//! `describe` do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +31,7 @@ use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
 use crate::jobs::source_topics::topic_ids;
 
-/// The arguments that all parts and steps share.
+/// What all code that manages the topics of one mirror needs.
 pub(super) struct Context {
     pub(super) requests: super::requests::Requests,
     pub(super) mirror: Arc<str>,
@@ -40,10 +42,14 @@ pub(super) struct Context {
     pub(super) settings: Settings,
     pub(super) wall_clock_ms: fn() -> i64,
     pub(super) request_timeout: Duration,
+    /// Requests the final sync of consumer offsets when mirroring of a topic stops.
     pub(super) last_round: Option<LastRound>,
     pub(super) read_only: Arc<ReadOnly>,
+    /// Lets truemirror briefly join the destination as a broker, if that is configured.
     pub(super) takeover: Option<Takeover>,
+    /// The source's state topic.
     pub(super) upstream: Upstream,
+    /// The link to the mirror in the opposite direction, if there is one.
     pub(super) pairing: Option<Arc<Pairing>>,
 }
 
@@ -56,7 +62,7 @@ impl Context {
         }
     }
 
-    /// True if this process coordinates the mirror. Only the coordinator creates topics, adds
+    /// True if this process coordinates the mirror. Only that process creates topics, adds
     /// partitions and applies config overrides.
     pub(super) fn coordinates(&self) -> bool {
         self.states.coordinates(&self.mirror)
@@ -72,7 +78,8 @@ impl Context {
         self.settings.config_exclude.matches(key)
     }
 
-    /// The record of a topic in the read model, which can lag.
+    /// Returns a topic's state record from this process's cached view of the state topic, which can
+    /// lag.
     pub(super) fn record(&self, topic: &Arc<str>) -> Option<TopicValue> {
         self.states.model().topic(&self.mirror, topic)
     }
@@ -94,21 +101,23 @@ impl Context {
         self.record(topic).unwrap_or_default().desired
     }
 
-    /// The desired state that governs creating a topic, adding partitions and applying overrides. A
-    /// topic counts as mirrored while its stop waits for new partitions.
+    /// Returns the desired state that governs creating a topic, adding partitions and applying
+    /// config overrides. A topic that is being stopped still counts as mirrored while new source
+    /// partitions must be mirrored first.
     pub(super) fn prepared_for(&self, topic: &Arc<str>) -> DesiredState {
         let record = self.record(topic).unwrap_or_default();
         record.desired_of(PartitionState::Unknown)
     }
 
-    /// True if the mirror's coordinator is recreating or truncating the topic.
+    /// True if the process that coordinates the mirror is recreating or truncating the topic.
     pub(super) fn is_recreating(&self, topic: &Arc<str>) -> bool {
         self.record(topic)
             .is_some_and(|record| record.recreating.is_some())
     }
 
-    /// True if this process must still record that a topic of a pair has its config overrides.
-    /// Without that record, their manual removal would go unnoticed.
+    /// True if this process must still write the note that a topic has its config overrides. Only a
+    /// mirror with a reverse mirror needs it. Without the note, it would go unnoticed if an
+    /// operator removed the overrides manually.
     pub(super) fn must_note_hold(&self, topic: &Arc<str>) -> bool {
         self.pairing.is_some()
             && self.coordinates()
@@ -116,7 +125,7 @@ impl Context {
             && self.states.model().held_copy(&self.mirror, topic).is_none()
     }
 
-    /// True while the coordinators remove the records of the topic.
+    /// True if the topic no longer exists, and its state records are still being removed.
     pub(super) fn has_ended(&self, topic: &Arc<str>) -> bool {
         self.states
             .model()
@@ -134,7 +143,7 @@ impl Context {
         })
     }
 
-    /// True if a repair may remove records of the topic only with a permit.
+    /// True if a repair may remove diverged records from the topic only with a stored approval.
     pub(super) fn needs_approval(&self, topic: &Arc<str>) -> bool {
         self.pairing.is_some() || self.ask_earlier(|earlier| earlier.needs_approval(topic))
     }
@@ -150,13 +159,14 @@ impl Context {
         self.ask_earlier(|earlier| earlier.shared(topic, ids.source, ids.destination, partitions))
     }
 
-    /// The log end that a partition had at its stop.
+    /// Returns the destination's log end offset from when mirroring of the partition stopped.
     pub(super) fn stopped_end(&self, topic: &Arc<str>, index: i32) -> Option<i64> {
         let key = MirrorPartition::new(&self.mirror, topic, index);
         self.states.model().history(&key)?.log_end
     }
 
-    /// The current note of a topic. Only the mirror's coordinator gets a response.
+    /// Reads the current note of a topic, bypassing the cached view. Fails unless this process
+    /// coordinates the mirror.
     pub(super) async fn read_note(
         &self,
         topic: &Arc<str>,
@@ -182,7 +192,8 @@ impl Context {
         Ok(self.states.remove_notes(&self.mirror, topics, kind).await?)
     }
 
-    /// The topics that the pair has stopped, with their ids on the clusters of this mirror.
+    /// Returns the topics that the reverse mirror used to replicate and has completely stopped.
+    /// Their IDs are given in terms of this mirror's source and destination.
     pub(super) fn stopped_by_pair(&self) -> BTreeMap<Arc<str>, BySide<TopicId>> {
         let stopped = self.pairing.as_ref().and_then(|pairing| {
             let ids_of = |record: &TopicValue| {
@@ -199,18 +210,20 @@ impl Context {
         stopped.unwrap_or_default()
     }
 
-    /// The evidence in a listing that the source has not been wiped.
+    /// Looks in the source's metadata for a topic that was known earlier, as evidence that the
+    /// source has not been wiped.
     pub(super) fn survivor(&self, source: &Metadata) -> Survivor {
         let pair = self.pairing.as_ref().map(|pairing| pairing.records());
         self.states.model().survivor(&self.mirror, pair, source)
     }
 
-    /// The other mirror that has the topic.
+    /// Returns another mirror that takes precedence for this destination topic, if there is one.
     pub(super) fn rival(&self, topic: &Arc<str>) -> Option<Arc<str>> {
         self.states.model().rival(&self.mirror, topic)
     }
 
-    /// `copy` is the id of the topic in a listing of the destination.
+    /// Returns which mirrors use, or have used, this topic name on the destination. `copy` is the
+    /// topic's ID in the destination's metadata, if it exists there.
     pub(super) fn claims(&self, topic: &Arc<str>, copy: Option<TopicId>) -> TopicClaims {
         TopicClaims {
             copy: Seen::found(copy),
@@ -219,8 +232,8 @@ impl Context {
         }
     }
 
-    /// The current record of a topic. Only the mirror's coordinator gets a response, so the
-    /// response also authorizes it to act.
+    /// Reads the current state record of a topic, bypassing the cached view. Fails unless this
+    /// process coordinates the mirror, so success also confirms that it may act.
     pub(super) async fn read_record(
         &self,
         topic: &Arc<str>,

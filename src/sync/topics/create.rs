@@ -33,11 +33,11 @@ use super::step_error::{StepError, refused};
 #[derive(Clone, Copy)]
 struct Replicas {
     factor: i16,
-    /// The lowest factor that may replace it if a policy rejects it.
+    /// The lowest replication factor to fall back to if the destination's policy rejects `factor`.
     fewest: i16,
 }
 
-/// Does `step` for a topic that has `partitions` at the source, and waits until all of its
+/// Carries out `step` for a topic that has `partitions` on the source, and waits until all of its
 /// partitions have leaders.
 pub(super) async fn prepare(
     context: &Context,
@@ -78,10 +78,13 @@ pub(super) async fn prepare(
     }
 }
 
-/// Creates a topic with its config overrides. The configs to restore are recorded first, because
-/// the topic may be stopped before it is ever mirrored. If the topic was rejected before
-/// (`was_refused`), a `validate_only` request comes first. Otherwise every retry would write a
-/// state record and remove it again. That request counts against the quota too.
+/// Creates a topic with its config overrides. The configs to restore later are first stored in the
+/// topic's *state record* in truemirror's state topic, because mirroring may be stopped before it
+/// ever begins.
+///
+/// If the topic was rejected before (`was_refused`), a `validate_only` request comes first.
+/// Otherwise every retry would write a state record and remove it again. The first attempt skips
+/// that request, because it counts against the cluster's quota too.
 pub(super) async fn create(
     context: &Context,
     topic: &Arc<str>,
@@ -93,7 +96,7 @@ pub(super) async fn create(
     let defaults = destination_defaults(context).await?;
     let source_retention = source.retention();
     let source = source.configs(&defaults);
-    // The configs are those of the mirrored topic only if the source still has this topic.
+    // The configs were read by name. Check by ID that they belong to the topic that is mirrored.
     let original = at_source(context, topic, source_topic_id).await?;
 
     let connection = context.requests.controller(&context.destination).await?;
@@ -131,8 +134,9 @@ pub(super) async fn create(
 
     let record = context.read_record(topic).await?;
     let is_new = record.is_none();
-    // The listing can be older than a topic that clients have created since the failover. The next
-    // round leaves this topic to them.
+    // After a failover, clients may have created this topic on the destination since the last
+    // metadata refresh. Check again, and back off if so. The next refresh then leaves the topic to
+    // them.
     let is_failed_over = is_new && context.states.model().are_all_stopped(&context.mirror);
     let created_by_clients = || {
         StepError::Waiting(
@@ -150,7 +154,8 @@ pub(super) async fn create(
         restored_configs(&source, &overrides, &exclude, &|key| kept.get(key).cloned());
     kept.retain(|key, _| !overrides.contains_key(key));
     for (key, value) in kept {
-        // The record keeps the config until the topic exists.
+        // This config belongs to the destination, and was saved from a topic that is being
+        // recreated. The state record keeps it until the new topic exists.
         restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
         if !copy.tiering.contains_key(&key) {
             wanted.topic.configs.push((key, value));
@@ -178,8 +183,8 @@ pub(super) async fn create(
         Err(error) => Some(step_error(error)),
     };
 
-    // If the topic was rejected, or someone else created it, there is nothing to restore. Only a
-    // record that this call wrote is removed.
+    // If the topic was rejected, or someone else created it, there is nothing to restore. The state
+    // record is removed only if this call created it.
     if is_new && matches!(error, None | Some(StepError::Refused(_))) {
         context.remove_record(topic).await?;
     }
@@ -187,9 +192,10 @@ pub(super) async fn create(
     error.map_or(Ok(()), Err)
 }
 
-/// Creates a stopped topic that a repair has deleted, with the configs from its state record. Works
-/// without the source. False if the topic never had its overrides, because its record then does not
-/// say whether it is compacted.
+/// Creates a topic that truemirror deleted in order to recreate it, and whose mirroring has been
+/// stopped since. It uses the configs from the state record, and works without the source. Returns
+/// false if the topic never had its config overrides, because the state record then does not say
+/// whether it is compacted.
 pub(super) async fn create_from_record(
     context: &Context,
     topic: &Arc<str>,
@@ -217,7 +223,8 @@ pub(super) async fn create_from_record(
 
     own_configs::fit(context, &connection, &new, &mut configs).await;
 
-    // The end of the stop must not set a config that does not fit the new topic.
+    // The configs in the state record are applied again when the topic is made writable. Drop those
+    // that do not fit the new topic.
     record
         .restored_configs
         .retain(|(key, value)| value.is_none() || configs.contains_key(key));
@@ -244,7 +251,8 @@ pub(super) async fn create_from_record(
     Ok(true)
 }
 
-/// The replicas for the copy of a topic with `original` replicas.
+/// Chooses the replication factor for a destination topic whose source topic has `original`
+/// replicas.
 async fn replicas(
     context: &Context,
     controller: &Connection,
@@ -262,7 +270,8 @@ async fn replicas(
         && let Some(Note::Replicas(replaced)) = context.read_note(topic, NoteKind::Replicas).await?
     {
         if record.desired == DesiredState::Stopped {
-            // A failover must not wait for a missing broker.
+            // The topic is being stopped, and a failover must not wait for a missing broker. So the
+            // replication factor of the replaced topic is only preferred, not required.
             replication.original = original.max(replaced);
         } else {
             replication.replaced = replaced;
@@ -300,7 +309,7 @@ async fn create_closest(
     let topic = &wanted.topic.name;
     for concession in accepted.concessions {
         match concession {
-            // Config sync warns about it, and retries it.
+            // The config sync warns about this config, and retries it.
             Concession::LeftOut { key, value, .. } => info!(
                 %mirror, %topic, without = %format!("{key}={value}"),
                 "topic created without a config that the destination rejects"
@@ -325,7 +334,7 @@ async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepEr
             );
             Ok(())
         }
-        // Somebody else was faster. The check after this step sees the result.
+        // Somebody else has already added partitions. The caller checks the resulting count.
         Err(error) if error.code() == Some(ErrorCode::INVALID_PARTITIONS) => Ok(()),
         Err(error) => {
             let tools = context.destination.tools();

@@ -18,17 +18,17 @@ use crate::jobs::polls::Polls;
 use crate::jobs::source_topics::is_same;
 
 /// How long it may take until the metadata shows leaders for all new partitions. After that, the
-/// next round retries.
+/// step fails and is retried later.
 const LEADERS_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Pauses between polls for the leaders of a new topic. The request is small, and the next topic
-/// waits for this step.
+/// The pauses between polls for the leaders of a new topic. They are short, because the request is
+/// small, and the next topic waits for this step.
 const LEADER_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(10),
     cap: Duration::from_millis(200),
 };
 
-/// How many partitions metadata shows.
+/// Returns the number of partitions in a topic's metadata.
 pub(super) fn count(topic: &TopicMetadata) -> i32 {
     i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
 }
@@ -70,7 +70,7 @@ pub(super) async fn wait_for_leaders(
     }
 }
 
-/// The topic as the destination has it.
+/// Fetches the topic's metadata from the destination. Returns `None` if it does not exist there.
 pub(super) async fn at_destination(
     context: &Context,
     topic: &Arc<str>,
@@ -147,7 +147,7 @@ pub(super) async fn source_configs(
     }
 }
 
-/// Configs with the defaults of the destination's brokers.
+/// Returns configs from which the defaults of the destination's brokers can be read.
 pub(super) async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
     let connection = context.destination.any(Lane::Control).await?;
     context

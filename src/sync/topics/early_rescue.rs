@@ -1,8 +1,8 @@
-//! A repair that removes records from a diverged topic may wait a long time for approval, and
-//! retention could delete those records meanwhile. So an *early rescue* copies the records that
-//! exist only on the destination to the rescue topic during the wait, in repeated passes and up to
-//! a size limit. It never changes the topic itself, because its clients may still be using it
-//! legitimately.
+//! A *repair* removes the records that exist only on the destination from a diverged topic, after
+//! *rescuing* them: saving them to a separate rescue topic. It may wait a long time for approval,
+//! and retention could delete those records meanwhile. So an *early rescue* saves them during the
+//! wait, in repeated passes and up to a size limit. It never changes the topic itself, because its
+//! clients may still be using it legitimately.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -78,7 +78,8 @@ impl<'p> RescuePass<'p> {
             .find(|(_, rescue)| rescue.can_continue(copy.topic_id, count(copy)));
         let mut rescue_topic = running.map(|(name, _)| Arc::clone(name));
 
-        // An interrupted truncation may have removed some of its rescued records already.
+        // Reuse the rescue topic of an interrupted repair only if repairs recreate the topic. An
+        // interrupted truncation may already have removed some of the records that it rescued.
         let are_records_in_topic =
             record.rescue_is_open && context.settings.on_divergence == OnDivergence::Recreate;
         if rescue_topic.is_none() && are_records_in_topic {
@@ -114,7 +115,9 @@ impl<'p> RescuePass<'p> {
             return Ok(());
         }
 
-        // Without the note, a replay would mistake the rescue topic for that of a finished repair.
+        // Store the progress before the rescue topic is created. Without that state record,
+        // `truemirror replay`, which sends rescued records to the active cluster, would assume that
+        // the repair is complete.
         self.record_progress().await?;
         let rescue = open_rescue(self.context, &self.subject, &self.rescue_topic).await?;
         let outcome = self.save(&rescue, unsaved).await;
@@ -122,7 +125,8 @@ impl<'p> RescuePass<'p> {
         outcome
     }
 
-    /// The ranges end at the last stable offsets, because a live producer may still abort the rest.
+    /// Returns the offsets that remain to be saved in each partition. The ranges end at the last
+    /// stable offsets, because a live producer may still abort the rest.
     async fn find_unsaved_offsets(
         &mut self,
         partitions: &[i32],
@@ -150,7 +154,8 @@ impl<'p> RescuePass<'p> {
         Ok(unsaved)
     }
 
-    /// The offsets from which the repair would rescue these partitions.
+    /// Returns, for each of these partitions, the offset from which the repair would rescue
+    /// records.
     async fn starts_of_repair(
         &self,
         partitions: Vec<i32>,
@@ -178,7 +183,7 @@ impl<'p> RescuePass<'p> {
         });
         let saves: Vec<_> = saves.buffer_unordered(PARTITIONS_AT_ONCE).collect().await;
 
-        // The progress of each partition counts, even if another one has failed.
+        // Keep the progress of each partition, even if another one has failed.
         let mut outcome = Ok(());
         for (index, end, saved_end) in saves {
             let saved = saved_end
@@ -200,7 +205,8 @@ impl<'p> RescuePass<'p> {
         outcome
     }
 
-    /// Fails if the partition was not saved up to its `end`, because the size limit is reached.
+    /// Notes that a partition is saved up to `saved_end`. Fails if that is before its `end`, which
+    /// means that the size limit is reached.
     fn note_saved(&mut self, index: i32, saved_end: i64, end: i64) -> Result<(), StepError> {
         self.progress
             .saved

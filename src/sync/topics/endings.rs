@@ -1,7 +1,7 @@
-//! Cleans up after mirrored topics that no longer exist. It finds the state records whose topics
-//! are gone, removes the ACLs that the mirror created for those names, and marks the records as
-//! *ended*, which frees the name for a new topic. `domain::topics::ending` decides when a topic
-//! counts as gone.
+//! Cleans up after mirrored topics that no longer exist. It finds the records in truemirror's state
+//! topic (*state records*) whose topics are gone, removes the ACLs that the mirror created for
+//! those names, and marks the state records as *ended*, which frees the name for a new topic.
+//! `domain::topics::ending` decides when a topic counts as gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use super::hand_over::{lift_read_fences, rules_of};
 use crate::access::denials::Denials;
 use crate::topics::step_error::StepError;
 
-/// The topics that the last listings have shown as ended.
+/// The topics that were gone according to the last metadata of both clusters.
 #[derive(Default)]
 pub(super) struct Endings {
     records: BTreeSet<Arc<str>>,
-    /// The records of commands that have outlived their topics.
+    /// The stored switch and failover commands whose topics were gone at that time.
     commands: BTreeMap<Arc<str>, Commands>,
 }
 
@@ -39,9 +39,10 @@ fn retain_ended(
     destination: &Metadata,
 ) {
     let has_pair = context.pairing.is_some();
-    // A rebuilt source is not listed until an operator accepts its id, but it has none of the old
-    // topics. A wrong address looks the same. That is safe too, because a record ends only if its
-    // copy is gone as well, and forgetting it deletes no data.
+    // A rebuilt source has a new cluster ID, and its metadata is not used until an operator accepts
+    // that ID. But it cannot have any of the old topics, so they count as gone there. A wrong
+    // bootstrap address looks the same. That is safe too, because a state record ends only if the
+    // destination topic is gone as well, and forgetting it deletes no data.
     let is_source_rebuilt = has_pair && context.source.is_replaced();
 
     let notes = context.states.model().unmirrored(&context.mirror);
@@ -63,13 +64,14 @@ fn retain_ended(
 }
 
 impl Endings {
-    /// True if the mirror must not work on this name now.
+    /// True if the topic is gone and its cleanup is not complete, so that the mirror must not work
+    /// on this name now.
     pub(super) fn has(&self, context: &Context, name: &Arc<str>) -> bool {
         self.records.contains(name) || context.has_ended(name)
     }
 
-    /// Handles the listings of a round. A broker with stale metadata can omit a topic, so a topic
-    /// ends only if it is missing from two consecutive listings.
+    /// Handles fresh metadata for all topics of both clusters. A broker with stale metadata can
+    /// omit a topic, so a topic ends only if it is missing twice in a row.
     pub(super) fn on_listed(
         &mut self,
         context: &Arc<Context>,
@@ -79,8 +81,8 @@ impl Endings {
     ) {
         self.forget_commands(context, destination, effects);
 
-        // An older process would not remove the records of an ended topic, so none ends during an
-        // upgrade.
+        // A process of an older version would not remove the state records of an ended topic, so no
+        // topic ends during a rolling upgrade.
         let mut records = context.states.model().all_topics(&context.mirror);
         if !context.states.all_know_notes() {
             records.clear();
@@ -103,9 +105,11 @@ impl Endings {
         }
     }
 
-    /// A command applies to the topic that it made writable. Its record therefore survives a
-    /// rebuild of the other cluster, and is removed when that topic is missing from two consecutive
-    /// listings. The planner ignores it after the first.
+    /// Removes the stored switch and failover commands of topics that no longer exist. Such a
+    /// command applies to the destination topic that it made writable. It therefore survives a
+    /// rebuild of the other cluster, and is removed only when that topic is missing from the
+    /// metadata twice in a row. The code that plans the direction of mirroring already ignores it
+    /// after the first time.
     fn forget_commands(
         &mut self,
         context: &Arc<Context>,
@@ -136,10 +140,10 @@ impl Endings {
     }
 }
 
-/// Marks the records as ended if both clusters confirm that their topics are gone.
+/// Marks the state records as ended if both clusters confirm that their topics are gone.
 async fn end(context: &Context, mut records: Records, has_source: bool) -> Result<(), StepError> {
-    // A listing also leaves out the topics that truemirror may not see. A request by name tells
-    // them apart.
+    // A Metadata response for all topics also leaves out those that truemirror is not authorized to
+    // see. A request by name distinguishes them from deleted ones.
     let names = Topics::Named(records.keys().cloned().collect());
     let source = if has_source {
         Some(context.source.refresh(names.clone()).await?)
@@ -149,7 +153,8 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     let destination = context.destination.refresh(names).await?;
     retain_ended(context, &mut records, source.as_deref(), &destination);
 
-    // A record that has changed meanwhile may be about a new topic of the name, and stays.
+    // A state record that has changed meanwhile may be about a new topic of the same name, so it is
+    // kept.
     let _lock = context.read_only.exclusive_lock().await;
     let (_, current) = context.states.records_here(&context.mirror).await?;
     records.retain(|name, record| current.get(name) == Some(record));
@@ -173,7 +178,8 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     Ok(())
 }
 
-/// Kafka keeps the ACLs of a deleted topic. They would deny access to the next topic of this name.
+/// Removes the deny ACLs that the mirror created for these topics. Kafka keeps the ACLs of a
+/// deleted topic, and they would deny access to the next topic of the same name.
 async fn remove_denials(context: &Context, records: &Records) -> Result<(), StepError> {
     lift_read_fences(context, records.keys().collect()).await?;
 

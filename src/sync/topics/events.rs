@@ -1,7 +1,8 @@
 //! The messages of the *reconciler*, the event loop that brings a mirror's destination topics into
-//! their desired state. An `Event` is the result of asynchronous work, such as listing the clusters
-//! or a step for one topic. An `Effect` is what a component asks the reconciler to do next. This
-//! file only defines types.
+//! their desired state. It works in *rounds*, each of which begins by fetching the metadata of all
+//! topics on both clusters. An `Event` is the result of asynchronous work, such as that fetch or a
+//! step for one topic. An `Effect` is what a component asks the reconciler to do next. This file
+//! only defines types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,53 +20,62 @@ use super::step_error::StepError;
 
 /// The result of a future that the reconciler runs.
 pub(super) enum Event {
-    /// A round has listed both clusters.
+    /// A round has fetched the metadata of both clusters.
     Listed {
         listings: BySide<Listing>,
         /// The mirrored topics that the source is known to lack.
         absent: BTreeSet<Arc<str>>,
     },
     StepEnded(Arc<str>, StepResult),
-    /// The topic's config overrides were applied a moment ago. If another mirror wants the topic
-    /// too, the state topic shows that by now.
+    /// The topic's config overrides were applied a moment ago. Enough time has passed for the state
+    /// topic to show whether another mirror wants the same topic.
     Claimed(Arc<str>, Hold),
     /// A write to the state topic has ended.
     Written {
         succeeded: bool,
     },
-    /// The write that ends the wait of stops is over.
+    /// A write to the state topic has ended, which lets topics that are being stopped proceed
+    /// without waiting any longer for new source partitions.
     AdditionsEnded,
-    /// The topics that the mirror has started to mirror after a change of direction.
+    /// An attempt to start mirroring topics after the direction of mirroring has changed is over.
+    /// Has the topics that were started.
     TurnsTaken(Result<BTreeSet<Arc<str>>, TurnError>),
-    /// The write of the commands of a pair has ended.
+    /// A write of switch or failover commands to the state topic has ended.
     CommandsStored {
         succeeded: bool,
     },
+    /// Facts about the destination's logs right after a switch or failover have been written to the
+    /// state topic, or that write has failed.
     RoleChangesNoted,
-    /// The topics whose repair waits have had a pass of their early rescue.
+    /// One pass of saving diverged records to rescue topics has ended. These passes run while the
+    /// removal of those records waits for approval.
     RescuePassEnded,
-    /// A check of the copies of deleted topics, or the replacement of one, has finished.
+    /// A check of the destination topics whose source topics were deleted or recreated has ended,
+    /// or the replacement of one of them has.
     CopiesChecked(CopyCheckResult),
-    /// The sizes of the copies are measured. The next round repeats a measurement that has failed.
+    /// The sizes of the destination topics have been measured. If that failed, the next round
+    /// repeats it.
     Measured,
-    /// The source's state topic is read to its end for the first time.
+    /// The source's state topic has been read to its end for the first time.
     SourceStatesLoaded,
     /// The source's state topic has new records.
     SourceStatesChanged(watch::Receiver<u64>),
-    /// The source's state topic is not read any more: the process ends.
+    /// The source's state topic is no longer being read, because the process is shutting down.
     SourceStatesClosed,
 }
 
-/// The result of a check of the copies of deleted topics, or of the replacement of one.
+/// The result of checking the destination topics (*copies*) whose source topics were deleted or
+/// recreated, or of replacing one. A replacement saves the records of an old copy and deletes it,
+/// so that the new source topic can be mirrored.
 #[derive(Debug, Default)]
 pub(super) struct CopyCheckResult {
     /// The topic whose replacement has ended; `None` for a check.
     pub(super) replaced: Option<Arc<str>>,
-    /// The recreated topics whose records must be saved now.
+    /// The topics that were recreated on the source, and whose old copies must be replaced now.
     pub(super) to_replace: Vec<Arc<str>>,
-    /// A copy is not read to its end yet.
+    /// True if a copy has not been read to its end yet.
     pub(super) has_more_to_read: bool,
-    /// A topic is gone, or a request has failed.
+    /// True if another round is needed soon, because a topic is gone or a request has failed.
     pub(super) needs_round: bool,
 }
 
@@ -83,7 +93,7 @@ impl Event {
     }
 }
 
-/// All topics of a cluster.
+/// The metadata of all topics of a cluster, or why it could not be fetched.
 pub(super) type Listing = Result<Arc<Metadata>, ListingError>;
 
 #[derive(Debug, thiserror::Error)]
@@ -104,9 +114,11 @@ pub(super) enum TopicWork {
     /// Applies the config overrides under which the destination accepts the source's records
     /// unchanged.
     Hold,
-    /// Restores the configs of a stopped topic, and makes it writable for clients.
+    /// Restores the configs of a topic whose mirroring has stopped, and makes it writable for
+    /// clients.
     Restore,
-    /// Repairs a copy that differs from its source.
+    /// Repairs a destination topic that has diverged from its source, by recreating or truncating
+    /// it.
     Recreate,
 }
 
@@ -130,7 +142,7 @@ pub(super) struct Ready {
     pub(super) partitions: i32,
 }
 
-/// A request of a part to the reconciler.
+/// What a component asks the reconciler to do.
 pub(super) enum Effect {
     /// Begin the next round soon.
     Retry,

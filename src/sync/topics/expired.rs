@@ -1,8 +1,10 @@
-//! After a failover, the former active cluster can hold records that were never mirrored. If its
-//! retention deletes them before they are rescued, they are lost. This file records those offsets
-//! when the reverse mirror starts or repairs the topic, so that `status` can report the loss.
-//! `domain::failback::expired` computes them. A *turn* is a period during which one direction of
-//! the pair mirrors the topic.
+//! After a failover, the former active cluster can hold records that were never mirrored. It
+//! becomes the destination of the reverse mirror, which saves those records to a *rescue topic*
+//! before it removes them. If retention deletes them first, they are lost. This file stores the
+//! lost offsets in the state topic when the reverse mirror starts or repairs the topic, so that
+//! `status` can report the loss. `domain::failback::expired` computes them.
+//!
+//! A *turn* is a period during which the topic is mirrored in one direction.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,9 +26,10 @@ use super::step_error::StepError;
 /// The points in time at which the destination's log start offsets can reveal a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiryCheckpoint {
-    /// The mirror has not moved a log start in this turn.
+    /// Mirroring is about to start. The mirror has not advanced any log start offset in this turn.
     BeforeFirstCopy,
-    /// The mirror may have moved the log starts of the partitions that it copies.
+    /// A repair is about to remove diverged records. The mirror itself may have advanced the log
+    /// start offsets of the partitions that it is already copying.
     BeforeRemoval,
 }
 
@@ -37,8 +40,10 @@ pub(super) async fn note_expired(
     partitions: i32,
     moment: ExpiryCheckpoint,
 ) -> Result<(), StepError> {
-    // Only an earlier turn says how far the destination was copied to the source. The first turn of
-    // this mirror does not: it begins in the partitions that are equal, while others await a repair.
+    // A loss can be computed only from an earlier turn, which says up to which offset the
+    // destination's records were mirrored to the source. If the running turn is the very first,
+    // there is none. A turn can already be running here, because it begins in the partitions whose
+    // logs are equal while others await a repair.
     let turns = context.newest_turns(topic, ids, partitions);
     let has_earlier_turn = |turn: &CommonRecords| match turn.running() {
         Some(running) => running.round > 1,
@@ -72,7 +77,9 @@ pub(super) async fn note_expired(
         .await?
         .values()
     {
-        // The offsets of kept records belong to an earlier turn.
+        // Offsets that are already saved in a rescue topic are not lost. Ignore a rescue with
+        // `Fate::Kept`: this cluster became active again after it, so its offsets belong to an
+        // earlier turn.
         if early.topic_id == ids.destination && !matches!(early.fate, Fate::Kept(_)) {
             for (index, offsets) in &mut lost {
                 *offsets = early.unsaved(*index, offsets.clone());
@@ -82,7 +89,8 @@ pub(super) async fn note_expired(
     note_lost(context, topic, lost).await
 }
 
-/// Records that the destination has deleted these offsets, by partition.
+/// Logs, and stores in the state topic, that the destination has deleted these offsets of each
+/// partition before they were mirrored or saved.
 pub(super) async fn note_lost(
     context: &Context,
     topic: &Arc<str>,
@@ -108,7 +116,8 @@ pub(super) async fn note_lost(
         .await?)
 }
 
-/// The turn of the reverse mirror that preceded the current turn of a partition.
+/// Returns the state record of the turn in the opposite direction that preceded a partition's
+/// current turn.
 fn turn_before(
     context: &Context,
     topic: &Arc<str>,

@@ -15,20 +15,21 @@ use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use super::selection::Selection;
 
-/// The stopped topics of a mirror.
+/// Tracks the topics whose mirroring has been stopped.
 #[derive(Debug, Default)]
 pub(super) struct FailedOver {
-    /// The topics whose stop is complete.
+    /// The topics that are completely stopped: their configs are restored, and clients may write to
+    /// them.
     released: BTreeSet<Arc<str>>,
-    /// True if the mirror has topics, and all of them are stopped. Never true in a pair, whose
-    /// planner decides about new topics.
+    /// True if the mirror has topics, and all of them are stopped. Never true if a reverse mirror
+    /// is configured, because `domain::failback::planner` then decides about new topics.
     all_stopped: bool,
     /// The new topics that have been logged since all topics were stopped.
     logged: BTreeSet<Arc<str>>,
 }
 
 impl FailedOver {
-    /// Finds the topics whose stop is complete. True if they have changed.
+    /// Finds the topics that are completely stopped. Returns true if that set has changed.
     pub(super) fn update(&mut self, context: &Context) -> bool {
         self.all_stopped =
             context.pairing.is_none() && context.states.model().are_all_stopped(&context.mirror);
@@ -41,8 +42,9 @@ impl FailedOver {
         before != self.released
     }
 
-    /// How many of a topic's `partitions` are the mirror's; `None` if the topic is not. Partitions
-    /// that came after a stop need no stop.
+    /// Returns how many of a topic's `partitions` the mirror is responsible for, or `None` if there
+    /// are none. For a stopped topic, only the partitions that the state topic lists count. Any
+    /// others were added after mirroring ended, so there is nothing to stop in them.
     pub(super) fn own_partitions(
         &self,
         context: &Context,
@@ -56,9 +58,9 @@ impl FailedOver {
         last.map(|last| last.saturating_add(1))
     }
 
-    /// True if the mirror must not create this new source topic, because the destination has
-    /// belonged to clients since the failover. Nothing is recorded, so the topic is mirrored as
-    /// soon as any topic is started.
+    /// Returns true if the mirror must not create this new source topic on the destination, which
+    /// has belonged to clients since the failover. This is not stored in the state topic, so the
+    /// topic is mirrored as soon as an operator starts any topic again.
     pub(super) fn defers_new_topic(
         &mut self,
         context: &Context,
@@ -83,8 +85,9 @@ impl FailedOver {
         is_held_back
     }
 
-    /// True for an existing destination topic that the mirror discovers only after its failover.
-    /// Records the topic as stopped, so that it is mirrored only after `truemirror start`.
+    /// Returns true for an existing destination topic that the mirror discovers only after its
+    /// failover. Marks the topic as stopped in the state topic, so that it is mirrored only after
+    /// `truemirror start`.
     pub(super) fn leaves_to_clients(
         &self,
         context: &Context,

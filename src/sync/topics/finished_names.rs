@@ -21,18 +21,21 @@ use super::step_error::StepError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Notes the topics that both clusters have under the name when it is finished.
+    /// Stores the IDs of the topics that both clusters have under the name when `truemirror finish`
+    /// takes effect. A different ID later reveals a new topic.
     Note(BySide<TopicId>),
+    /// Lets the mirror treat the new source topic like any other new topic.
     Resume,
 }
 
-/// The steps that the last round found due. A lagging broker can show an old state, so a step needs
-/// two rounds.
+/// The steps that were due according to the previous metadata. A lagging broker can return stale
+/// metadata, so a step is taken only if it is due twice in a row.
 #[derive(Debug, Default)]
 pub(super) struct FinishedNames(BTreeMap<Arc<str>, Step>);
 
 impl FinishedNames {
-    /// Handles the listings of a round. Only the mirror's coordinator may call this.
+    /// Handles fresh metadata for all topics of both clusters. Only the process that coordinates
+    /// the mirror may call this.
     pub(super) fn review(
         &mut self,
         context: &Arc<Context>,

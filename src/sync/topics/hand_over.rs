@@ -1,11 +1,11 @@
-//! A switch in the other direction may have left a write fence on the destination: an ACL that
-//! denies Write to all users. Before mirroring starts, this file takes it over, so that truemirror
-//! can write while clients still cannot. `domain::topics::write_fence` decides which principals to
-//! deny.
+//! When applications were switched away from the destination, it may have been left with a *write
+//! fence*: an ACL that denies Write to all users. Before mirroring starts, this file takes it over,
+//! so that truemirror can write while clients still cannot. `domain::topics::write_fence` decides
+//! which principals to deny.
 //!
-//! A superuser adopts the ACL. Any other principal replaces it with deny ACLs for the named
-//! producers. These take effect first, so the topic is never unprotected. Stopping the topic
-//! removes them.
+//! If truemirror is a superuser, the ACL does not affect it, so it keeps the ACL as its own.
+//! Otherwise it replaces the ACL with deny ACLs for the named producers. These take effect first,
+//! so the topic is never unprotected. They are removed when mirroring of the topic stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,8 @@ use crate::access::denials::Denials;
 use crate::access::read_fence;
 use crate::jobs::polls::{PAUSES, Polls};
 
-/// How long other processes wait for the mirror's coordinator. After that, the step is retried.
+/// How long other processes wait for the process that coordinates the mirror to take over a fence.
+/// After that, the step is retried.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 type Records = BTreeMap<Arc<str>, TopicValue>;
@@ -39,7 +40,7 @@ fn denials(context: &Context) -> Denials<'_> {
     }
 }
 
-/// Asks the state topics of both clusters.
+/// Calls `read` with a view of the state topics of both clusters.
 fn with_both_states<T>(context: &Context, read: impl FnOnce(Earlier<'_>) -> T) -> T {
     let destination = context.destination.cluster_id();
     read(Earlier {
@@ -98,8 +99,11 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     replace(context, unfinished).await
 }
 
-/// Records these fences as the mirror's, with the principals to deny. Returns the new records. A
-/// fence that must stay is an error only for the `requested` topic.
+/// Stores in the state topic that these fences now belong to the mirror, with the principals to
+/// deny. Returns the topics' new state records.
+///
+/// A fence cannot be replaced if the ACLs do not identify truemirror's own principal. That is an
+/// error for the `requested` topic, and other such topics are skipped.
 async fn record_as_ours(
     context: &Context,
     requested: &Arc<str>,
@@ -176,7 +180,7 @@ fn unknown_principal(context: &Context, topic: &str) -> StepError {
     ))
 }
 
-/// The recorded ACLs of a topic.
+/// Returns the deny ACLs that a topic's state record lists.
 pub(super) fn rules_of(topic: &Arc<str>, record: &TopicValue) -> Vec<AclRule> {
     let denied = record.write_fences.denied.iter();
     denied.map(|principal| denial(topic, principal)).collect()
@@ -195,8 +199,9 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
     denials.create(&named).await?;
     denials.wait_until_applied(&named).await?;
 
-    // The wait can have taken long, and this read fails unless the process is still the
-    // coordinator. Every broker denies the named writers by now, so the ACL for all users can go.
+    // The wait may have taken long, so check that this process still coordinates the mirror: this
+    // read fails otherwise. Every broker denies the named writers by now, so the ACL for all users
+    // can be removed.
     states.records_here(mirror).await?;
     denials.remove(&for_all).await?;
     let changes: Vec<_> = topics
@@ -211,7 +216,8 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Waits until the mirror's coordinator has taken over the fence of this topic, if it has one.
+/// Waits until the process that coordinates the mirror has taken over the fence of this topic, if
+/// it has one.
 pub(super) async fn wait_for_take_over(
     context: &Context,
     topic: &Arc<str>,
@@ -228,7 +234,8 @@ pub(super) async fn wait_for_take_over(
     Ok(())
 }
 
-/// Removes the read fences of topics that are stopped or gone.
+/// Removes the *read fences*, ACLs that deny Read on a standby topic, from topics that are no
+/// longer mirrored or no longer exist.
 pub(super) async fn lift_read_fences(
     context: &Context,
     topics: BTreeSet<&Arc<str>>,
@@ -243,7 +250,8 @@ pub(super) async fn lift_read_fences(
     Ok(read_fence::lift(states, mirror, denials(context), read_only, &is_selected).await?)
 }
 
-/// Removes the ACLs that replaced the fence of a stopped topic, and then their record.
+/// Removes the ACLs that replaced the fences of these topics, whose mirroring has stopped. Then
+/// removes them from the state records.
 pub(super) async fn lift(
     context: &Context,
     topics: &[(Arc<str>, TopicValue)],
@@ -262,7 +270,7 @@ pub(super) async fn lift(
         return Ok(());
     }
 
-    // These ACLs are in the records of the topics, so they are truemirror's own.
+    // The topics' state records list these ACLs, so truemirror owns them and may remove them.
     let _lock = context.read_only.shared_lock().await;
     denials(context).remove(&rules).await?;
     let states = &context.states;

@@ -1,7 +1,8 @@
 //! *Holds* a destination topic: applies the config overrides under which brokers do not reject,
-//! change or delete mirrored records, such as unlimited retention. It records the values to restore
-//! later, and waits until every leader has the overrides. The mirror's coordinator does this, and
-//! other processes wait for it. `domain::topics::desired` chooses the overrides.
+//! change or delete mirrored records, such as unlimited retention. It stores the values to restore
+//! later in truemirror's state topic, and waits until every leader has the overrides. The process
+//! that coordinates the mirror does this, and other processes wait for it.
+//! `domain::topics::desired` chooses the overrides.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,11 +45,11 @@ use crate::jobs::source_topics::is_same;
 /// How long the leaders may take to show configs that were set.
 const HOLD_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Whether all leaders of a topic have the held configs in force.
+/// Whether the config overrides are in force on all leaders of a topic.
 enum LeaderConfigs {
-    /// They do. This is the smallest `max.message.bytes` among them.
+    /// They are. Has the smallest `max.message.bytes` among the leaders.
     Held { max_message_bytes: usize },
-    /// The text says why a leader does not count as holding them.
+    /// They are not, or a leader could not be asked. The text says why.
     NotHeld(String),
 }
 
@@ -57,12 +58,14 @@ enum LeaderConfigs {
 struct Awaited<'a> {
     source: &'a SourceTopic,
     recorded: &'a [ConfigChange],
-    /// The `max.message.bytes` that this process has just set, or 0. No other value is awaited,
-    /// because the destination may cap it. A batch above the limit requests another hold.
+    /// The `max.message.bytes` that this process has just set, or 0. The source's value is not
+    /// awaited, because the destination may cap it. If a batch later exceeds the limit, that
+    /// triggers applying the overrides again.
     batch_limit: i64,
 }
 
-/// The mirror's coordinator holds a topic that `is_mirrored`. All other processes wait for that.
+/// Applies the config overrides if the topic `is_mirrored` and this process coordinates the mirror.
+/// Otherwise waits until the leaders show them.
 pub(super) async fn hold_or_wait(
     context: &Context,
     topic: &Arc<str>,
@@ -84,8 +87,9 @@ pub(super) async fn hold_or_wait(
         return result.await;
     }
 
-    // A topic that is being stopped keeps its config overrides, but they are not reapplied. An
-    // unreachable source must not delay restoring its configs.
+    // A topic whose mirroring is being stopped keeps its config overrides, but they are not
+    // reapplied. The wait for them reads from the source. It ends once all partitions have stopped,
+    // so that an unreachable source does not delay restoring the configs.
     tokio::select! {
         biased;
         result = elsewhere => result,
@@ -95,9 +99,11 @@ pub(super) async fn hold_or_wait(
     }
 }
 
-/// A new topic is created with its config overrides, but only [`hold`] records its id, which a
-/// reverse mirror needs. A process that is about to coordinate the mirror must not skip that. After
-/// the deadline, mirroring starts anyway, because an older coordinator may never record the id.
+/// Waits until the state topic has the ID of the destination topic, which a reverse mirror needs. A
+/// new topic is created with its config overrides, so they can be in force before [`hold`] has run
+/// and stored the ID. Without this wait, a process that is about to coordinate the mirror would
+/// skip that step. After the deadline, mirroring starts anyway, because a coordinating process of
+/// an older version may never store the ID.
 async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
     let lacks_id = || {
         let record = context.record(topic);
@@ -108,8 +114,8 @@ async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: Top
     while lacks_id() && polls.next().await {}
 }
 
-/// Ends when the state topic has these partitions as STOPPED. The deadlines of [`wait_for_hold`],
-/// which runs beside it, limit the wait.
+/// Returns when the state topic shows these partitions as STOPPED. It has no timeout, because it
+/// races with [`wait_for_hold`], which has one.
 async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
     let mut changes = context.states.model().watch();
     while !are_stopped(context, topic, partitions) && changes.changed().await.is_ok() {}
@@ -122,9 +128,10 @@ fn are_stopped(context: &Context, topic: &Arc<str>, partitions: i32) -> bool {
     })
 }
 
-/// The configs of the mirrored topic on the source. Gives up when the topic is stopped, because
-/// restoring its configs waits for this step, and an unresponsive source would delay that for the
-/// whole `request_timeout`. Nothing has been changed yet, so the step may end here.
+/// Reads the configs of the mirrored topic on the source. Gives up when mirroring of the topic is
+/// stopped, because restoring its configs waits for this step, and an unresponsive source would
+/// delay that for the whole `request_timeout`. Nothing has been changed yet, so the step may end
+/// here.
 pub(super) async fn read_original(
     context: &Context,
     topic: &Arc<str>,
@@ -133,12 +140,14 @@ pub(super) async fn read_original(
 ) -> Result<SourceTopic, StepError> {
     let reading = async {
         let original = source_configs(context, topic).await?;
-        // The configs are those of the mirrored topic only if the source still has this topic.
+        // The configs were read by name. Check by ID that they belong to the topic that is
+        // mirrored.
         at_source(context, topic, topic_id).await?;
         Ok(original)
     };
 
-    // The partitions of a topic that was started again are STOPPED too, until it is held.
+    // Check the desired state too. When a stopped topic is started again, its partitions stay
+    // STOPPED until the overrides are applied.
     let is_stopped = || {
         context.prepared_for(topic) == DesiredState::Stopped
             && are_stopped(context, topic, partitions)
@@ -156,7 +165,7 @@ pub(super) async fn read_original(
 }
 
 /// Applies the config overrides and waits until every leader has them. The configs to restore are
-/// recorded first, because the source may be gone when they are needed.
+/// stored first, because the source may be gone when they are needed.
 async fn hold(
     context: &Context,
     topic: &Arc<str>,
@@ -203,8 +212,8 @@ async fn hold(
         missing.dedup();
     }
 
-    // A config that is already overridden no longer shows its former value, so use the recorded
-    // one.
+    // A config that is already overridden no longer shows its former value, so use the one from the
+    // state topic.
     let former_value = |key: &str| match recorded.iter().find(|(name, _)| **name == *key) {
         Some((_, value)) => value.clone(),
         None => destination.own.get(key).cloned(),
@@ -273,8 +282,8 @@ fn not_held(context: &Context, topic: &str, cause: &str) -> StepError {
     StepError::Refused(Reason::new(Code::ConfigsNotHeld, facts).with_remedy(remedy))
 }
 
-/// Records the facts that later steps need about the start of this copy, unless an earlier hold has
-/// recorded them.
+/// Stores the facts about the start of mirroring that later steps need, such as the current end
+/// offsets. Does nothing if they were stored when the overrides were applied earlier.
 async fn note_start_of_copy(
     context: &Context,
     topic: &Arc<str>,
@@ -309,8 +318,9 @@ async fn note_start_of_copy(
     Ok(())
 }
 
-/// A new topic already has its config overrides. Without this empty change, a missing AlterConfigs
-/// permission would go unnoticed until the failover.
+/// Checks that truemirror may alter the topic's configs, by sending an empty change. A new topic is
+/// created with its overrides, so a missing AlterConfigs permission would otherwise go unnoticed
+/// until a failover has to restore the configs.
 async fn ensure_restorable(
     context: &Context,
     connection: &Connection,
@@ -333,15 +343,16 @@ async fn ensure_restorable(
     Ok(())
 }
 
-/// Records that the consumer offsets on the destination predate this mirroring, along with the log
-/// end offsets before the first append.
+/// Stores that the consumer offsets on the destination predate this period of mirroring, along with
+/// the log end offsets before the first append. The offset sync rewinds groups that are beyond
+/// those end offsets.
 async fn inherit_offsets(
     context: &Context,
     topic: &Arc<str>,
     partitions: i32,
 ) -> Result<(), StepError> {
-    // A recreation has already recorded where the groups resume, and the end offsets of the empty
-    // topic would rewind them all to the start.
+    // If truemirror has just recreated the topic, it has already stored where the groups resume.
+    // The end offsets of the empty topic would rewind them all to the start.
     let repaired = context.read_note(topic, NoteKind::Repaired).await?;
     if repaired.as_ref().is_some_and(Note::is_recreation) {
         return Ok(());
@@ -365,8 +376,8 @@ async fn inherit_offsets(
     Ok(written.await?)
 }
 
-/// Waits until every leader shows the held configs. Another process coordinates the mirror, and
-/// puts them in force.
+/// Waits until every leader shows the config overrides. Another process coordinates the mirror, and
+/// applies them.
 async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, StepError> {
     let source = source_configs(context, topic).await?;
     let recorded = context.record(topic).unwrap_or_default().restored_configs;
@@ -391,7 +402,7 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
     }
 }
 
-/// Waits until every leader has the held configs in force, at most for [`HOLD_DEADLINE`].
+/// Waits until the config overrides are in force on every leader, at most for [`HOLD_DEADLINE`].
 async fn wait_until_held(
     context: &Context,
     topic: &Arc<str>,
@@ -458,7 +469,8 @@ async fn ask_leaders(
             Err(refused) => return Err(refused),
         };
 
-        // Brokers of different versions know different keys.
+        // Brokers of different versions know different config keys, so the expected values are
+        // computed for each leader.
         let exclude = |key: &str| context.excludes(key);
         let source = capped(awaited.source.configs(&shown), awaited.batch_limit);
         let shown = topic_configs(&shown);

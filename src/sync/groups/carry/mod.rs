@@ -3,9 +3,9 @@
 //! offsets are then *carried* to the *original* topic on the destination, so that the group can
 //! move there. `domain::groups::carried` translates each offset.
 //!
-//! The opposite mirror created the copy, and records every offset that it commits there in the
-//! source's state topic. This mirror neither syncs nor carries those offsets, so an offset never
-//! returns to the cluster that it came from.
+//! The opposite mirror created the copy. It writes a *state record* to the source's state topic for
+//! every offset that it commits there. This mirror neither syncs nor carries those offsets, so an
+//! offset never returns to the cluster that it came from.
 
 mod originals;
 
@@ -42,7 +42,7 @@ use crate::jobs::context::MirrorContext;
 /// How long after its start the job waits for the first read of the source's state topic.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a round waits for the newest records of the source's state topic.
+/// How long a run of the offset sync waits to read the source's state topic to its end.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of groups and topics that a message names.
@@ -52,11 +52,12 @@ type DestinationGroups = BTreeMap<Arc<str>, DestinationGroup>;
 
 /// Carries the offsets of one mirror. It does nothing unless both directions have a topic prefix.
 pub(super) struct Carrier {
+    /// The source's state topic.
     upstream: Upstream,
     started_at: Instant,
-    /// The records of the opposite mirrors, as of the last read of the source's groups.
+    /// The state records of the opposite mirrors, as of the last read of the source's groups.
     opposite: OppositeRecords,
-    /// False if these records may be older than the offsets that were read.
+    /// False if these state records may be older than the consumer offsets that were read.
     is_current: bool,
     /// The offsets that clients have committed in the opposite mirrors' copies.
     in_copies: OffsetsByGroup,
@@ -110,11 +111,12 @@ impl Carrier {
         }
     }
 
-    /// A mirror records an offset before it commits it. So reading the source's state topic to its
-    /// end accounts for every offset that was read earlier.
+    /// Reads the opposite mirrors' state records from the source's state topic. A mirror writes the
+    /// state record for an offset before it commits the offset. So reading that topic to its end
+    /// accounts for every offset that was read before this call.
     async fn read_opposite_records(&mut self, context: &MirrorContext) {
         let first_read = async {
-            // The first listing of the source shows whether it has a state topic.
+            // The first Metadata response of the source shows whether it has a state topic.
             context.topics.clone().wait_for(|set| set.known).await.ok();
             if let Some(model) = self.upstream.model() {
                 model.until_loaded().await;
@@ -159,8 +161,8 @@ impl Carrier {
             return Ok(());
         }
 
-        // A group with a record is compared even if it has nothing to carry, so that its record is
-        // removed once a client commits.
+        // A group for which offsets were carried earlier is compared even if it has nothing to
+        // carry now. That way its state record is removed once a client commits in the original.
         let carried = carried_records(context, &records.all);
         if !matches!(scope, Scope::Busy(_)) {
             for (_, group, _) in all_recorded_offsets(&carried) {
@@ -196,7 +198,8 @@ impl Carrier {
             }
         }
 
-        // The group can have written its results to the topics of this mirror.
+        // The group may have written its output to topics of this mirror. Its offsets must wait
+        // until that output is mirrored, or it could skip work after moving.
         commit_wait
             .update(context, scope, &consumer_offsets, &at_destination, stats)
             .await;
@@ -213,7 +216,8 @@ impl Carrier {
         let changes = record_changes(&carried, &consumer_offsets, &at_destination);
         records.write(changes).await?;
 
-        // Only the records say which carried offsets are ours.
+        // Only the state records track which carried offsets truemirror committed, so the in-memory
+        // tracking that `commit` updates is thrown away.
         let mut untracked = OurOffsets::new();
         commit(
             context,
@@ -233,8 +237,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// The offsets committed in copies that differ from those in the originals, except for groups
-    /// that consume the original directly.
+    /// Returns the offsets committed in copies that differ from those in the originals, except for
+    /// groups that consume the original directly.
     fn pending(
         &self,
         in_copies: &OffsetsByGroup,
@@ -267,7 +271,7 @@ impl Carrier {
         pending
     }
 
-    /// The offsets to commit in the originals, for the `pending` offsets in their copies.
+    /// Translates the `pending` offsets in copies into the offsets to commit in their originals.
     fn choose_offsets(
         &self,
         pending: OffsetsByGroup,
@@ -282,8 +286,8 @@ impl Carrier {
                     continue;
                 };
 
-                // Metadata can list finished records, counted from the offset. It would be wrong
-                // for another offset.
+                // The commit metadata can list records that the consumer has processed, relative to
+                // the offset. It would be wrong for a different offset, so it is dropped then.
                 let target = match logs.carried_offset(committed.offset) {
                     offset if offset == committed.offset => committed,
                     offset => commit_of(offset),
@@ -298,7 +302,8 @@ impl Carrier {
         consumer_offsets
     }
 
-    /// Names the `denied` groups, and the grant that lets truemirror commit for them.
+    /// Returns a message that names the `denied` groups, and the ACLs that truemirror needs to
+    /// commit for them.
     fn missing_permissions(
         &self,
         context: &MirrorContext,
@@ -335,8 +340,8 @@ impl Carrier {
     }
 }
 
-/// Replaces each offset that must wait with an older one, and drops those that the destination then
-/// already has.
+/// Replaces each offset that must still wait for the group's output to be mirrored with an older
+/// one. Then drops the offsets that the destination already has.
 fn delay(
     commit_wait: &mut CommitWait,
     consumer_offsets: &mut OffsetsByGroup,
@@ -354,7 +359,8 @@ fn delay(
     });
 }
 
-/// The records about offsets in topics that this mirror did not create.
+/// Returns the state records about carried offsets: those in topics that this mirror did not
+/// create.
 fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupRecords {
     let model = context.states.model();
     let own_copies = model.pick_all_topics(&context.mirror, |_| Some(()));
@@ -370,7 +376,8 @@ fn carried_records(context: &MirrorContext, records: &GroupRecords) -> GroupReco
 }
 
 /// Drops the groups that have, or may have, members on the destination, because they run there
-/// independently. A record of a rejected offset could match one that their members commit later.
+/// independently. The broker would reject their offsets, but a state record would already have been
+/// written. If a member later committed the same offset, it would be mistaken for truemirror's.
 async fn leave_out_active(
     context: &MirrorContext,
     pending: &mut OffsetsByGroup,
@@ -392,8 +399,8 @@ async fn leave_out_active(
     }
 }
 
-/// The records that must be written before `consumer_offsets` are sent, and the removals of records whose
-/// offsets are gone.
+/// Returns the state records that must be written before `consumer_offsets` are committed, and the
+/// removals of state records whose offsets are gone.
 fn record_changes(
     carried: &GroupRecords,
     consumer_offsets: &OffsetsByGroup,

@@ -20,7 +20,7 @@ use crate::groups::same_logs::{LastRecordCheck, Mismatch, compare_all, log_at};
 use crate::groups::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// The logs of some partitions, by the name of the copy.
+/// The offset ranges of a copy and its original, keyed by the copy's partition.
 pub(super) type LogsByCopy = BTreeMap<TopicPartition, CopyAndOriginal>;
 
 /// A topic of the destination that the source has a copy of.
@@ -29,17 +29,18 @@ struct Original {
     id: TopicId,
 }
 
-/// The known originals. Each copy has its name with the prefix of this mirror, as the source shows
-/// all names.
+/// The originals that are known so far, keyed by the names of their copies. Those names start with
+/// this mirror's topic prefix, because the client for the source adds it to every topic name.
 #[derive(Default)]
 pub(super) struct Originals {
-    /// Separate clients, because the mirror's own drop the metadata of topics that it does not
-    /// mirror.
+    /// Separate clients for both clusters. The mirror's regular clients drop the metadata of topics
+    /// that it does not mirror.
     clusters: Option<BySide<Cluster>>,
     by_copy: BTreeMap<Arc<str>, Original>,
     /// For each copy, the likely name of an original that truemirror is not authorized to see.
     hidden: BTreeMap<Arc<str>, Arc<str>>,
-    /// The copies that the last round had no time to compare. The next round begins with them.
+    /// The copies that the last run of the offset sync had no time to compare. The next run begins
+    /// with them.
     postponed: BTreeSet<TopicPartition>,
     /// The copies for which a warning has been logged.
     warned: BTreeSet<Arc<str>>,
@@ -52,7 +53,7 @@ impl Originals {
         Some(TopicPartition::of(&original.name, copy.partition))
     }
 
-    /// The same logs by the names of the originals.
+    /// Returns the offset ranges of the originals in `logs`, keyed by the originals' partitions.
     pub(super) fn logs_of_originals(&self, logs: LogsByCopy) -> Logs {
         logs.into_iter()
             .filter_map(|(copy, logs)| Some((self.of(&copy)?, logs.original)))
@@ -115,7 +116,8 @@ impl Originals {
             let id = copy.original_id;
             let has_id = |candidate: &&str| !id.is_zero() && listing.topic_id(candidate) == id;
             if let Some(found) = original_names(&copy.name).find(has_id) {
-                // Offsets in this mirror's own destination topics are synced by other rules.
+                // Skip a topic that this mirror itself writes to. Its offsets are synced by other
+                // rules.
                 let found = Arc::from(found);
                 if context
                     .states
@@ -139,9 +141,10 @@ impl Originals {
         }
     }
 
-    /// The logs of those `copies` from which an offset may be carried. Call this after reading the
-    /// offsets: the process that mirrors a copy may be down, or may not have noticed a difference
-    /// yet.
+    /// Compares these `copies` with their originals, and returns the offset ranges of those whose
+    /// consumer offsets may be synced back. Call this after reading the consumer offsets. The
+    /// comparison is needed because the process that mirrors a copy may be down, or may not have
+    /// noticed a difference yet.
     #[truemirror_host::boxed]
     pub(super) async fn equal_logs(
         &mut self,
@@ -190,7 +193,8 @@ impl Originals {
         all_logs
     }
 
-    /// Leaves out a copy if either cluster has another topic under the name by now.
+    /// Reads the offset ranges of the copies and their originals. Leaves out a copy if the topic
+    /// has been recreated on either cluster.
     async fn read_logs(
         &self,
         clusters: &BySide<Cluster>,
@@ -271,7 +275,7 @@ impl Originals {
     }
 }
 
-/// Asks for these topics, and forgets the others.
+/// Fetches the metadata of these topics, and makes the client forget all others.
 async fn list(
     cluster: &Cluster,
     topics: BTreeSet<Arc<str>>,
@@ -280,9 +284,9 @@ async fn list(
     cluster.refresh(Topics::Named(Vec::from_iter(topics))).await
 }
 
-/// The likely name of the original of `copy`, if truemirror is not authorized to see it. Among
-/// several candidates, the one that follows the separator of this mirror's own `prefix` is
-/// preferred.
+/// Returns the likely name of the original of `copy`, if truemirror is not authorized to see it.
+/// The name is what remains of `copy` without a topic prefix. If several names fit, it prefers the
+/// one whose prefix ends with the same separator as this mirror's own `prefix`.
 fn hidden_name<'n>(copy: &'n str, prefix: &str, listing: &Metadata) -> Option<&'n str> {
     let is_hidden = |name: &&str| {
         let topic = listing.topics.get(*name);

@@ -1,7 +1,7 @@
-//! One round of consumer offset sync. It reads the committed offsets on both clusters, lets
-//! `choice` pick the ones to commit, records them in the state topic, and then commits them on the
-//! destination. A `Scope` says which groups and topics the round covers. Retrying a failed round is
-//! up to the caller.
+//! One run (a *round*) of consumer offset sync. It reads the committed offsets on both clusters,
+//! lets `choice` pick the ones to commit, lists them in *state records* in truemirror's state
+//! topic, and then commits them on the destination. A `Scope` says which groups and topics the
+//! round covers. Retrying a failed round is up to the caller.
 
 mod source_offsets;
 
@@ -38,7 +38,7 @@ use crate::jobs::context::MirrorContext;
 use crate::jobs::reads::SyncedGroups;
 use crate::jobs::source_topics::{topic_ids, unchanged};
 
-/// Time between two searches for records of groups that the destination has forgotten.
+/// The time between two searches for state records of groups that the destination no longer has.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The job that copies the committed offsets of one mirror.
@@ -46,23 +46,29 @@ pub(super) struct OffsetCopy {
     pub(super) context: MirrorContext,
     settings: Groups,
     pub(super) commit_wait: CommitWait,
+    /// The offsets on the destination that truemirror committed itself.
     ours: OurOffsets,
     same_logs: SameLogs,
     seen: SeenOffsets,
     idle: IdleGroups,
+    /// Syncs offsets from mirrored topics back to their originals, when both clusters are active.
     carrier: Carrier,
-    /// The topics with inherited offsets, as this job last saw them.
+    /// The topics whose consumer offsets predate this period of mirroring, so that groups may need
+    /// rewinding, as this job last saw them.
     inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
     pub(super) started_at: Instant,
     swept_at: Instant,
     /// The source's share groups, as the last round found them.
     pub(super) shares: BTreeSet<Arc<str>>,
-    /// The source's groups in the last complete listing; `None` before the first one.
+    /// The source's groups from the last round that could read all of them; `None` before the first
+    /// such round.
     listed_groups: Option<BTreeSet<Arc<str>>>,
-    /// The incomplete listings since the last complete one, or since the last long wait.
+    /// How many rounds in a row could not read all of the source's groups. It starts over after a
+    /// round that has waited for the full request timeout.
     short_waits: u32,
     /// See [`RoundStats::has_unsynced_offsets`]. The age of those offsets is unknown.
     has_unsynced_offsets: bool,
+    /// True once it has been logged that some groups are of a kind that is not synced.
     logged_others: bool,
 }
 
@@ -88,9 +94,9 @@ impl OffsetCopy {
         }
     }
 
-    /// Waits until the next round is due, or until a topic has new inherited offsets, because its
-    /// groups must be rewound immediately. The round for all groups is due at `all_at`. Returns the
-    /// scope of the round.
+    /// Waits until the next round is due, and returns its scope. The round for all groups is due at
+    /// `all_at`. Returns early if a topic is newly marked as `Inherited`: its consumer offsets
+    /// predate this period of mirroring, and its groups must be rewound immediately.
     pub(super) async fn wait(&mut self, all_at: Instant) -> Scope {
         let is_reachable = self.context.source_contact.view().reachable;
         let (until, scope) = match self.commit_wait.next_round() {
@@ -127,15 +133,15 @@ impl OffsetCopy {
         }
     }
 
-    /// Forgets the partitions whose last round has ended. If they are mirrored again, tracking
-    /// starts from scratch.
+    /// Forgets the partitions that are no longer mirrored, after their final offset sync. If they
+    /// are mirrored again, tracking starts from scratch.
     pub(super) fn forget_stopped(&mut self) {
         let copies = Scope::All.copies(&self.context);
         self.seen.retain(&copies);
         self.same_logs.retain(|name| copies.contains_key(name));
     }
 
-    /// Succeeds only if every offset was synced.
+    /// Runs a round for the topics of a planned switch. Succeeds only if every offset was synced.
     pub(super) async fn switch_round(
         &mut self,
         topics: BTreeSet<Arc<str>>,
@@ -151,7 +157,7 @@ impl OffsetCopy {
         deferred.map_or(Ok(()), Err)
     }
 
-    /// Returns the outcome, or `None` if there was nothing to do.
+    /// Runs one round. Returns its outcome, or `None` if there was nothing to do.
     pub(super) async fn round(&mut self, scope: &Scope) -> Option<Result<(), RoundError>> {
         if !self.context.states.coordinates(&self.context.mirror) {
             self.ours = OurOffsets::new();
@@ -163,8 +169,9 @@ impl OffsetCopy {
             self.context.jobs.show_repeats(None);
             self.context.jobs.show_commit_age(None);
 
-            // A coordinator also reloads its state after a lost response, and then continues with a
-            // stop.
+            // The error is retriable, because this can be temporary. The coordinating process also
+            // gets here while it reloads the state topic after a lost response, and afterwards
+            // continues to stop its topics.
             let reason = "this process does not coordinate the mirror now";
             return Some(Err(RoundError::Passing(reason.to_owned())));
         }
@@ -178,19 +185,20 @@ impl OffsetCopy {
         }
 
         self.count_committed_offsets(&stats);
-        // The success of a few groups must not hide the error of another one.
+        // A round for only the busy groups is not reported, because its success must not hide the
+        // error of another group.
         if !matches!(scope, Scope::Busy(_)) {
             self.report(&stats, begun);
         }
         Some(stats.outcome())
     }
 
-    /// Returns false if there was nothing to do.
+    /// Does the work of a round. Returns false if there was nothing to do.
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
         self.commit_wait.begin_round();
         let mut records = RoundRecords::read(&self.context).await?;
-        // This must happen before groups are rewound, because a group's new record can equal its
-        // record from before the truncation.
+        // This must happen before groups are rewound. A rewind can write the same state record that
+        // the group had before the truncation, and the outdated tracking would then go unnoticed.
         self.ours.forget_outdated(&records.all);
         let asks_all_groups = !matches!(scope, Scope::Busy(_));
         let took_over =
@@ -206,8 +214,9 @@ impl OffsetCopy {
 
         // An unreachable source is already reported through `source_contact`.
         let is_reachable = self.context.source_contact.view().reachable;
-        // A partially loaded model may be missing partitions that an offset must wait for. A stop
-        // cannot wait for it to load.
+        // Until the state topic has been read completely, partitions that an offset must wait for
+        // may be unknown, so a periodic round syncs nothing. The rounds of a switch or failover
+        // cannot wait for that.
         let knows_copies = !is_periodic || self.context.states.model().is_loaded();
         let has_copies = self.settings.sync && knows_copies && !copies.is_empty();
         if !has_copies || !is_reachable {
@@ -271,8 +280,8 @@ impl OffsetCopy {
         Ok(true)
     }
 
-    /// A round with nothing to commit. It removes the notes about lagging topics that have caught
-    /// up.
+    /// Runs a round with nothing to commit. The state topic lists the lagging topics that offsets
+    /// have stopped waiting for, and this removes those that have caught up.
     async fn follow_marks(
         &mut self,
         scope: &Scope,
@@ -327,7 +336,9 @@ impl OffsetCopy {
             .await?;
         self.retain_in_scope(&mut consumer_offsets, scope, copies);
 
-        // Any other round can be cancelled, and later reads must see the offsets that it committed.
+        // Only the round of a planned switch uses several connections. Any other round can be
+        // cancelled, and later reads must still see the offsets that it committed. That holds only
+        // if commits and reads share one connection.
         let lanes = match scope {
             Scope::Switching(_) => CommitLanes::for_burst(consumer_offsets.len()),
             Scope::All | Scope::Busy(_) | Scope::Stopped(_) => CommitLanes::SHARED,
@@ -352,8 +363,10 @@ impl OffsetCopy {
             .noted_topics(NoteKind::Switched, &self.context.mirror)
     }
 
-    /// A group that has not moved with its topic keeps consuming the mirrored topic. The offset
-    /// that the switch left on the source is outdated, and must not replace that progress.
+    /// Drops the offsets of groups that have not moved with their topic. After a planned switch,
+    /// such a group keeps consuming the topic on what is now the destination. Its offset on the
+    /// source is only the one that the switch copied there, and must not replace its progress
+    /// since.
     fn leave_out_staying_groups(
         &self,
         pending: &mut OffsetsByGroup,
@@ -377,7 +390,9 @@ impl OffsetCopy {
                     .get(group)
                     .and_then(|own| own.offsets.get(name));
 
-                // A repair can rewind the group to records that it had consumed before the switch.
+                // If truemirror itself has rewound the group below the source's offset, after
+                // removing diverged records, the group has no progress to protect. It had consumed
+                // the records up to the source's offset before the switch.
                 let has_progress = current.is_some_and(|current| {
                     current.offset >= committed.offset
                         || !self.ours.has_committed(group, name, current.offset)
@@ -388,8 +403,9 @@ impl OffsetCopy {
         });
     }
 
-    /// In a pair, deletes synced offsets that have disappeared from the source. After a failed
-    /// request `at_source` is incomplete, so a missing offset proves nothing.
+    /// Deletes synced offsets that have disappeared from the source, if the mirror has a reverse
+    /// mirror. It does nothing after a failed request, because `at_source` is then incomplete, and
+    /// a missing offset proves nothing.
     async fn follow_deletions(
         &mut self,
         copies: &Copies,
@@ -467,8 +483,8 @@ impl OffsetCopy {
         }
     }
 
-    /// Removes the records of stopped topics, and now and then the records of groups that the
-    /// destination has forgotten.
+    /// Removes the state records of topics that are no longer mirrored. Once per `SWEEP_INTERVAL`,
+    /// also removes those of groups that the destination no longer has.
     async fn sweep(&mut self, records: &mut RoundRecords) -> Result<(), Unavailable> {
         let mut existing = None;
         if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
@@ -489,11 +505,13 @@ impl OffsetCopy {
                 inherited::is_given_back(topic).then_some(())
             });
 
-        // A later switch carries the progress of a group only over these recorded offsets.
+        // Keep the state records of topics that a planned switch has moved. A later switch may
+        // bring over a group's further progress, and it overwrites only offsets that these records
+        // list as truemirror's.
         let switched = self.switched_topics();
         given_back.retain(|topic, ()| !switched.contains(topic));
 
-        // A record with limits stays, because its group must still be rewound.
+        // A state record with `limits` stays, because its group must still be rewound to them.
         let outdated = all_recorded_offsets(&records.all).filter(|(topic, group, own)| {
             own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
         });
@@ -501,7 +519,8 @@ impl OffsetCopy {
         records.write(removals.collect()).await
     }
 
-    /// Those of `groups` that the destination has; `None` unless all of its coordinators respond.
+    /// Returns those of `groups` that the destination has, or `None` unless all of its group
+    /// coordinators respond.
     async fn existing_groups(&self, groups: &BTreeSet<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
         let is_wanted = |group: &str| groups.contains(group);
         let limit = self.context.request_timeout;
@@ -512,8 +531,9 @@ impl OffsetCopy {
         Some(listed.map(|(group, _)| group).collect())
     }
 
-    /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its
-    /// name by now. Drops all offsets if a cluster does not respond.
+    /// Drops the offsets of topics that were recreated on either cluster. The offsets were read by
+    /// name, so they may belong to a different topic. Drops all offsets if a cluster does not
+    /// respond.
     async fn retain_mirrored(&self, pending: &mut OffsetsByGroup, stats: &mut RoundStats) {
         let context = &self.context;
         let records = context.states.model().topics(&context.mirror);

@@ -1,5 +1,5 @@
-//! The first step of an offset sync round: reads the offsets that the source's consumer groups have
-//! committed for the mirrored partitions.
+//! The first step of each offset sync run (a *round*): reads the offsets that the source's consumer
+//! groups have committed for the mirrored partitions.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -19,8 +19,8 @@ use crate::groups::stats::RoundStats;
 /// A periodic round skips a source group coordinator that takes longer than this to respond.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// After this many incomplete listings in a row, one round waits for the full request timeout, so
-/// that the groups of a consistently slow coordinator are synced too.
+/// After this many rounds in a row that could not read all groups, one round waits for the full
+/// request timeout, so that the groups of a consistently slow group coordinator are synced too.
 const SHORT_WAITS: u32 = 5;
 
 impl OffsetCopy {
@@ -33,7 +33,7 @@ impl OffsetCopy {
         }
     }
 
-    /// The offsets that the source's groups have committed for these partitions.
+    /// Returns the offsets that the source's groups have committed for the partitions in `copies`.
     pub(super) async fn read_source(
         &mut self,
         scope: &Scope,
@@ -87,7 +87,8 @@ impl OffsetCopy {
                     }
                 };
 
-                // A group without stable offsets may be about to commit in these topics.
+                // A group without any stable offsets may be about to commit its first ones in the
+                // mirrored topics, in a transaction that is still open.
                 let is_new = offsets.is_empty();
                 let uncopied: Vec<_> = offsets
                     .extract_if(.., |name, _| !copied.contains(name))

@@ -28,21 +28,24 @@ use crate::topics::events::CopyCheckResult;
 use crate::topics::listing::unknown_topics;
 use crate::topics::step_error::StepError;
 
-/// Copies that are checked at the same time. They share their requests for offsets.
+/// The number of copies that are checked at the same time. Their ListOffsets requests are batched.
 const AT_ONCE: usize = 32;
 
 /// The copy of one deleted or recreated topic.
 pub(super) struct CheckedCopy<'c> {
     context: &'c Context,
     pub(super) topic: Arc<str>,
+    /// The state record which says that the source topic was deleted or recreated, and when.
     pub(super) note: Unmirrored,
+    /// What is known about the copy, including its outlook.
     pub(super) kept: KeptCopy,
-    /// The value of `kept` in the state topic.
+    /// The value of `kept` that the state topic currently has.
     stored: Option<KeptCopy>,
 }
 
 impl<'c> CheckedCopy<'c> {
-    /// `None` if the destination no longer has the copy.
+    /// Loads what the state topic knows about a copy. Returns `None` if the destination no longer
+    /// has the copy.
     pub(super) async fn load(
         context: &'c Context,
         topic: Arc<str>,
@@ -74,8 +77,9 @@ impl<'c> CheckedCopy<'c> {
         .await
     }
 
-    /// The outlook given these facts. The first consumer offsets that are read are stored as those
-    /// at the time of the deletion.
+    /// Works out the copy's outlook. The first time that `consumers` is given, checksums of their
+    /// offsets are kept. They stand for the offsets at the time of the deletion, so that later
+    /// commits can be detected.
     pub(super) fn outlook(
         &mut self,
         surroundings: MirrorWideFacts,
@@ -108,7 +112,8 @@ impl<'c> CheckedCopy<'c> {
         }
     }
 
-    /// True if an operator has seen all records that were read, and has approved their removal.
+    /// True if an operator has approved the removal of the copy's records, up to end offsets that
+    /// cover everything read so far.
     fn is_approved(&self) -> bool {
         let Context { states, mirror, .. } = self.context;
         let note = states
@@ -128,7 +133,8 @@ impl<'c> CheckedCopy<'c> {
         partitions.all(|(index, read)| read.records_end <= ends.get(index).copied().unwrap_or(0))
     }
 
-    /// True if the outlook may be a removal now, so that it needs fresh facts.
+    /// True if the copy may be due for deletion or replacement now. That decision needs freshly
+    /// read facts.
     fn is_due(&self, surroundings: MirrorWideFacts) -> bool {
         let has_expired = || {
             let now_ms = (self.context.wall_clock_ms)();
@@ -138,7 +144,8 @@ impl<'c> CheckedCopy<'c> {
             || (self.kept.contents.own_records() == Some(0) && has_expired())
     }
 
-    /// Fails unless the topic still has its note, and this process still coordinates the mirror.
+    /// Writes `kept` to the state topic. Fails if the topic is no longer marked as deleted or
+    /// recreated there, or if this process no longer coordinates the mirror.
     pub(super) async fn store(&mut self) -> Result<(), StepError> {
         let Context { states, mirror, .. } = self.context;
         if !states
@@ -168,7 +175,8 @@ impl<'c> CheckedCopy<'c> {
         }
     }
 
-    /// Records the outlook, or acts on it.
+    /// Works out the outlook, and deletes the copy if it has expired. Otherwise stores the outlook,
+    /// and returns the next step.
     async fn decide(
         &mut self,
         last_round: MirrorWideFacts,
@@ -195,7 +203,8 @@ impl<'c> CheckedCopy<'c> {
             return Ok(Next::End);
         }
 
-        // An error stays until the step succeeds, so that its alert does not flap.
+        // While a failed replacement is being retried, its error stays as the outlook, so that the
+        // alert for it does not flap.
         let is_replacing = outlook == Outlook::Replacing;
         if !is_replacing || !matches!(self.kept.outlook, Outlook::Kept(KeepReason::Error(_))) {
             self.kept.outlook = outlook;
@@ -211,7 +220,8 @@ impl<'c> CheckedCopy<'c> {
         })
     }
 
-    /// True if the copy is deleted.
+    /// Deletes the copy if it has expired and a final check finds nothing changed. Returns true if
+    /// it was deleted.
     async fn expire(&mut self, fresh: &FreshFacts, expires_ms: i64) -> Result<bool, StepError> {
         let context = self.context;
         let expiry = Destruction::Expiry {
@@ -250,11 +260,12 @@ enum Next {
     Wait,
     ReadOn,
     Replace,
-    /// The copy is gone, so its state records can go.
+    /// The copy has been deleted, so its records in the state topic can be removed.
     End,
 }
 
-/// `subscribers` is `None` if they were not searched for.
+/// Checks the copies of the topics in `notes`. `subscribers` has the source's groups that still
+/// subscribe to those topics, and is `None` if they were not looked up this time.
 pub(super) async fn check_copies(
     context: &Context,
     source: &Metadata,
@@ -299,7 +310,8 @@ pub(super) async fn check_copies(
     checked
 }
 
-/// `None` if the copy is gone, or cannot be read now.
+/// Loads a copy, and reads more of its records. Returns `None` if the copy is gone, or cannot be
+/// read now.
 async fn read_copy(
     context: &Context,
     topic: Arc<str>,
@@ -315,7 +327,8 @@ async fn read_copy(
     }
 }
 
-/// `None` after an error.
+/// Returns the copy's name and its next step. After an error, which is stored for `status`, the
+/// step is `None`.
 async fn decide(
     mut copy: CheckedCopy<'_>,
     last_round: MirrorWideFacts,

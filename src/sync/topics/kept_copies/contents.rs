@@ -24,7 +24,7 @@ use crate::topics::step_error::StepError;
 /// others.
 const BYTES_AT_ONCE: u64 = 256 << 20;
 
-/// Adds the batches that `contents` does not have yet.
+/// Reads the copy from where the last call left off, and adds what it finds to `contents`.
 pub(super) async fn continue_reading(
     context: &Context,
     topic: &Arc<str>,
@@ -92,8 +92,9 @@ pub(super) async fn continue_reading(
     Ok(())
 }
 
-/// For each partition: the offsets at which the source had the same records. Clients wrote these
-/// while the destination was active, or before mirroring began.
+/// Returns, for each partition, the offsets at which the source had the same records although
+/// truemirror did not write them here. Clients wrote these while the destination was the active
+/// cluster, or before mirroring began.
 fn shared_offsets(
     context: &Context,
     topic: &Arc<str>,

@@ -4,12 +4,15 @@
 //!
 //! # Why a removal is safe
 //!
-//! - The topic has been noted as no longer mirrored, so no process appends to the copy.
-//! - The whole copy has been read, so the records that the active cluster never had are known. They
-//!   prevent an expiry. A replacement saves all records first.
-//! - The groups, the source's topics and the direction of a pair are read after that.
-//! - The note is confirmed last, under the coordinator's lease. A failover would have removed it.
-//! - The request names the topic id, so it cannot hit a later topic of the same name.
+//! - The state topic has a *note*, a record which says that the topic is no longer mirrored. So no
+//!   process appends to the copy.
+//! - The whole copy has been read, so any records that clients wrote only to the copy are known. A
+//!   copy with such records does not expire. A replacement first saves all records to other topics.
+//! - After that, truemirror reads the consumer groups, the source's topics, and which cluster is
+//!   active.
+//! - Last, it confirms that the note still exists, which succeeds only while this process
+//!   coordinates the mirror. A failover would have removed the note.
+//! - The DeleteTopics request names the topic ID, so it cannot hit a later topic of the same name.
 //!
 //! `endings` then removes the state records, and a new topic of that name is mirrored as usual.
 
@@ -37,29 +40,31 @@ use super::context::Context;
 use super::events::{CopyCheckResult, Effect, Effects, Event};
 use super::schedule::RETRIES;
 
-/// A replacement reads and writes a whole topic.
+/// The maximum number of concurrent replacements. Each reads and writes a whole topic.
 const REPLACED_AT_ONCE: usize = 4;
 
-/// Finding subscribers means describing every group of the active cluster. A deletion is soon
-/// noticed, so later searches are rare.
+/// The time between two searches for groups that still subscribe to a deleted topic. A search
+/// describes every group of the active cluster. A mistaken deletion is noticed soon, so later
+/// searches can be rare.
 const SUBSCRIBER_SEARCH: Duration = Duration::from_mins(10);
 
-/// The pause between two checks while no new topic waits for a replacement. Only an expiry is
-/// delayed by it.
+/// The pause between two checks while no recreated topic is waiting for its old copy to be
+/// replaced. It delays only expiries.
 const IDLE_PAUSE: Duration = Duration::from_mins(1);
 
-/// The deleted and the recreated topics.
+/// The notes of the topics that were deleted or recreated on the source.
 type Notes = BTreeMap<Arc<str>, Unmirrored>;
 
-/// One check runs at a time. It leaves out the topics that are being replaced.
+/// Schedules the checks. One runs at a time, and it leaves out the copies that are being replaced.
 #[derive(Debug)]
 pub(super) struct KeptCopies {
     refresh_interval: Duration,
-    /// The last listing of the source; `None` while it is unreachable.
+    /// The source's latest metadata; `None` while it is unreachable.
     source: Option<Arc<Metadata>>,
     is_checking: bool,
     replacing: BTreeSet<Arc<str>>,
-    /// The notes and the approvals at the last check. A change calls for another one.
+    /// The notes at the last check. `permits` has the approvals to remove their records at that
+    /// time. A change in either triggers another check.
     notes: Notes,
     permits: BTreeMap<Arc<str>, RepairPermit>,
     next_check: Instant,
@@ -84,8 +89,8 @@ impl KeptCopies {
         self.source = source;
     }
 
-    /// Starts a check after a change of the notes, and at intervals. Only the mirror's coordinator
-    /// may call this.
+    /// Starts a check after a change of the notes, and at intervals. Only the process that
+    /// coordinates the mirror may call this.
     pub(super) fn check(&mut self, context: &Arc<Context>, effects: &mut Effects) {
         let Some(source) = self.source.clone().filter(|_| !self.is_checking) else {
             return;

@@ -1,6 +1,7 @@
-//! When a source topic is recreated, the records of its old destination topic are saved in a rescue
-//! topic. This file deletes those rescue topics once `keep_deleted` has passed, unless a group is
-//! reading them. No other rescue topic expires.
+//! When a source topic is recreated, the records of its old destination topic are saved to a
+//! separate topic, a *rescue topic*, before the old topic is deleted. This file deletes those
+//! rescue topics once `keep_deleted` has passed, unless a group is reading them. No other rescue
+//! topic expires.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use super::proof::{FreshFacts, delete, surroundings};
 use crate::topics::context::Context;
 use crate::topics::step_error::StepError;
 
-/// After an error, the next check tries again.
+/// Checks these rescue topics, and deletes the expired ones. An error is only logged, and the next
+/// check tries again.
 pub(super) async fn check_old_records(context: &Context, source: &Metadata) {
     if let Err(error) = check(context, source).await {
         debug!(mirror = %context.mirror, error = error.text(), "cannot check the rescue topics of recreated topics");
@@ -27,8 +29,9 @@ async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
     let model = context.states.model();
     let mut notes = model.old_records(&context.mirror);
 
-    // A rescue topic's expiry period starts when the old copy is gone. A replacement records the
-    // name before this note, so reading in this order misses none.
+    // A rescue topic's expiry period starts only when the old destination topic is gone, so skip
+    // those that are still being written. The writer stores a rescue topic's name in `kept_copies`
+    // before it adds it to `old_records`. Reading them in the opposite order therefore misses none.
     let copies = model.kept_copies(&context.mirror).into_values();
     let being_saved: BTreeSet<_> = copies
         .filter_map(|copy| Some(copy.rescue?.old_records))
@@ -87,7 +90,8 @@ async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Deletes the rescue topic if the fresh facts allow it, and returns its outlook.
+/// Deletes the rescue topic if the freshly read facts allow it. Returns when it expires, or why it
+/// is kept.
 async fn expire(
     context: &Context,
     name: &Arc<str>,
@@ -102,7 +106,8 @@ async fn expire(
         return Ok(outlook);
     };
 
-    // The records that the active cluster never had went to another rescue topic.
+    // Records that exist only on the destination would prevent an expiry. This topic has none,
+    // because they were saved to a separate rescue topic.
     let expiry = Destruction::Expiry {
         own_records: Some(0),
         expires_ms,

@@ -22,13 +22,15 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::topics::context::Context;
 use crate::topics::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
 
-/// The destination's groups, and the state of both sites as read after them.
+/// The destination's consumer groups, and the state of both clusters as it was read after those
+/// groups.
 pub(super) struct FreshFacts {
     pub(super) source: Arc<Metadata>,
     pub(super) surroundings: MirrorWideFacts,
     readers: Readers,
     consumer_offsets: ClusterGroupOffsets,
-    /// `None` without a pair.
+    /// For each topic that is no longer mirrored, which cluster is active. `None` if there is no
+    /// reverse mirror.
     directions: Option<BTreeMap<Arc<str>, Direction>>,
 }
 
@@ -76,7 +78,8 @@ impl FreshFacts {
         }
     }
 
-    /// False if the commands of a pair do not make the source the topic's active cluster.
+    /// Returns true if the source is the topic's active cluster, according to the stored switch and
+    /// failover commands. Always true if there is no reverse mirror.
     pub(super) fn is_active_on_source(&self, topic: &str) -> bool {
         self.directions
             .as_ref()
@@ -84,7 +87,8 @@ impl FreshFacts {
     }
 }
 
-/// `plan` is `None` without a pair.
+/// Collects the facts that apply to all of the mirror's copies. `plan` says which cluster is
+/// active, and is `None` if there is no reverse mirror.
 pub(super) fn surroundings(
     context: &Context,
     source: &Metadata,
@@ -118,7 +122,7 @@ pub(super) async fn delete(
 
     let controller = destination.controller().await?;
     match delete_topic(&controller, topic, topic_id, context.request_timeout).await {
-        // An earlier attempt has deleted it.
+        // UNKNOWN_TOPIC_ID means that an earlier attempt has already deleted the topic.
         Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_ID) => Err(refused(
             error,
             &destination.tools(),

@@ -1,6 +1,6 @@
 //! Makes room on the destination for a topic that was recreated on the source: saves the records of
-//! the old destination topic (the *copy*) in rescue topics, and deletes it. Kafka deletes its
-//! consumer offsets with it, so they never apply to the new topic.
+//! the old destination topic (the *copy*) to separate *rescue topics*, and deletes it. Kafka
+//! deletes its consumer offsets with it, so they never apply to the new topic.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ use crate::topics::recreate::DRAIN;
 use crate::topics::rescue::rescue_error;
 use crate::topics::step_error::StepError;
 
-/// If anything has changed meanwhile, the copy stays, and the next check decides again.
+/// Saves and deletes the old copy of `topic`. If anything has changed since it was found ready for
+/// that, the copy stays, and the next periodic check decides again.
 pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
     sleep(DRAIN).await;
 
@@ -50,7 +51,8 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
     copy.continue_reading().await?;
     let saved = copy.kept.contents.clone();
 
-    // The outlook covers every record: by `keep_deleted`, or by an operator's approval.
+    // No record lacks approval. A copy is only chosen for replacement if `keep_deleted` or an
+    // operator allows the removal of all its records.
     let repair = Destruction::Repair {
         unpermitted_records: 0,
         rescues: context.settings.rescue,
@@ -90,7 +92,8 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
         context.destination.name()
     );
 
-    // The note may have ended by now, and then it needs no outlook.
+    // The topic's state records may have been cleaned up by now. This write then fails, which is
+    // harmless.
     copy.kept.outlook = Outlook::Replacing;
     copy.store().await.ok();
     Ok(())
@@ -103,7 +106,8 @@ async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(
     };
     copy.kept.rescue = Some(names.clone());
     copy.store().await?;
-    // Without this note, the rescue topic would be mistaken for one with lost records.
+    // Mark the rescue topic as holding old records. It would otherwise be mistaken for one with
+    // records that never reached the active cluster.
     context
         .set_note(&names.old_records, Note::OldRecords(OldRecords::default()))
         .await?;
@@ -137,7 +141,7 @@ fn name_rescue_topics(context: &Context, topic: &str) -> CopyRescue {
     }
 }
 
-/// Creates the rescue topic only if there is a record at these offsets.
+/// Saves the records at these offsets to `rescue_topic`, which is created only if there are any.
 async fn save_offsets(
     context: &Context,
     copy: &CheckedCopy<'_>,

@@ -12,13 +12,14 @@ use truemirror_kafka::consumer_groups::readers::active_groups;
 use super::Notes;
 use crate::topics::context::Context;
 
-/// The maximum number of groups that the note of a copy names.
+/// The maximum number of groups that are stored for one deleted topic.
 const NAMED_GROUPS: usize = 20;
 
-/// By topic.
+/// The subscribing groups of each topic.
 pub(super) type Subscribers = BTreeMap<Arc<str>, Vec<Arc<str>>>;
 
-/// True if a topic has subscribers, or was deleted within the `recent` time.
+/// True if a new search is worthwhile: a deleted topic had subscribers at the last one, or was
+/// deleted within the `recent` time.
 pub(super) fn may_have_changed(context: &Context, notes: &Notes, recent: Duration) -> bool {
     let now_ms = (context.wall_clock_ms)();
     let is_recent = |since_ms: i64| Duration::from_millis(now_ms.abs_diff(since_ms)) < recent;
@@ -28,7 +29,8 @@ pub(super) fn may_have_changed(context: &Context, notes: &Notes, recent: Duratio
         || copies.values().any(|copy| !copy.subscribers.is_empty())
 }
 
-/// `None` if the groups cannot be described now.
+/// Returns the subscribers of the deleted topics in `notes`, or `None` if the groups cannot be
+/// described now.
 pub(super) async fn find(context: &Context, notes: &Notes) -> Option<Subscribers> {
     let is_deleted = |topic: &Arc<str>| {
         notes
